@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(kiwi VERSION 0.10.0 LANGUAGES CXX)
+project(kiwi VERSION 0.11.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
 option(KIWI_BENCHMARKS "Define the targets of tests/bench" OFF)
@@ -16,6 +16,9 @@ set(CMAKE_CXX_SCAN_FOR_MODULES OFF)
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 # Line tables are enough for stack traces and profiles. Full debug information slows the build.
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1 -DNDEBUG")
+# The package and the image contain the release build, which optimises every folder, and across folders.
+set(CMAKE_CXX_FLAGS_RELEASE "${CMAKE_CXX_FLAGS_RELWITHDEBINFO}")
+set(CMAKE_INTERPROCEDURAL_OPTIMIZATION_RELEASE ON)
 
 include(GNUInstallDirs)
 include(deps/ccache.cmake)

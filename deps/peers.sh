@@ -1,7 +1,7 @@
 #!/bin/bash
 # Usage: deps/peers.sh [OTHER_PEER...]
 #
-# Installs current Valkey and Redis from conda-forge into .cache/peers, for `make bench` and `make migration`.
+# Installs current Valkey and Redis from conda-forge into .cache/peers, for `make bench` and several suites.
 # Another peer is kvrocks, seaweedfs, or a name with a version, such as redis-7.0.
 #
 # Without micromamba, or if an installation fails, the benchmark uses an installed server or the reference server.

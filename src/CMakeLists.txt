@@ -4,7 +4,7 @@ set(common_headers
   <string_view> <thread> <unordered_map> <unordered_set> <utility> <variant> <vector> <spdlog/fmt/fmt.h>)
 
 # Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
-# up to 16 of them together, so their private names must differ (docs/decisions/022).
+# them in batches, so their private names must differ (docs/decisions/022).
 function(kiwi_add_sources target folder)
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${folder}/*.cc)
   list(FILTER sources EXCLUDE REGEX "[/_]main\\.cc$")
@@ -16,73 +16,51 @@ endfunction()
 set(replaceable_sources
   base/scheduler/priority_channel.cc commands/core/feature_level.cc server/tables.cc storage/kv/backends.cc)
 set_source_files_properties(${replaceable_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
-set_source_files_properties(base/scheduler/priority_channel.cc PROPERTIES
-                            COMPILE_OPTIONS $<$<NOT:$<CONFIG:Debug>>:-O2> SKIP_PRECOMPILE_HEADERS ON)
+list(JOIN replaceable_sources | replaceable_pattern)
 
-# kiwi_library(<folder> [HOT <prefix>...] [COLD <prefix>...] LIBRARIES <target>...)
+set(off_path_options $<$<CONFIG:Debug>:-O0> $<$<CONFIG:RelWithDebInfo>:-Og>)
+
+# kiwi_library(<folder> [OFF_PATH] LIBRARIES <target>...)
 #
-# Defines the static library kiwi_<folder>. Only code whose speed clients can notice is fully optimised, because that
-# doubles its compile time (docs/decisions/022). These are the sources whose path below `folder` begins with a prefix
-# in HOT ("." matches all), but with none in COLD. They form the object library kiwi_<folder>_hot, and become a part of
-# the static library too.
+# Defines the static library kiwi_<folder>. OFF_PATH marks a folder that is not on the path of a command. Except in the
+# release build, it is optimised less, which halves its compile time (docs/decisions/022).
 function(kiwi_library folder)
-  cmake_parse_arguments(ARG "" "" "HOT;COLD;LIBRARIES" ${ARGN})
-  list(JOIN ARG_HOT | ARG_HOT)
-  list(JOIN ARG_COLD | ARG_COLD)
-  file(GLOB_RECURSE cold CONFIGURE_DEPENDS RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} ${folder}/*.cc)
-  list(REMOVE_ITEM cold ${folder}/main.cc)
-  set(hot "")
-  foreach(source IN LISTS cold)
-    if(ARG_HOT AND source MATCHES "^${folder}/(${ARG_HOT})" AND NOT source IN_LIST replaceable_sources AND
-       NOT (ARG_COLD AND source MATCHES "^${folder}/(${ARG_COLD})"))
-      list(APPEND hot ${source})
-    endif()
-  endforeach()
-  list(REMOVE_ITEM cold ${hot} "")
-
+  cmake_parse_arguments(ARG "OFF_PATH" "" "LIBRARIES" ${ARGN})
   set(name kiwi_${folder})
-  add_library(${name} STATIC ${cold})
+  add_library(${name} STATIC)
+  kiwi_add_sources(${name} ${folder})
   target_include_directories(${name} PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
   target_link_libraries(${name} PUBLIC ${ARG_LIBRARIES})
-  target_compile_options(${name} PRIVATE $<IF:$<CONFIG:Debug>,-O0,-Og>)
-  set_target_properties(${name} PROPERTIES UNITY_BUILD_BATCH_SIZE 48)
-  # A precompiled header serves one level of optimisation. Nearly every source from `request` on includes the headers
-  # of the request path, which take longer to parse than the sources themselves.
-  if(folder STREQUAL "base")
-    kiwi_precompile_headers(${name} ${common_headers})
-  elseif(folder STREQUAL "request")
-    kiwi_precompile_headers(${name} ${common_headers} [["config/config.h"]] [["request/engine.h"]]
-                            [["request/request_path.h"]])
-  elseif(TARGET kiwi_request)
-    target_precompile_headers(${name} REUSE_FROM kiwi_request)
-  else()
-    target_precompile_headers(${name} REUSE_FROM kiwi_base)
-  endif()
-
-  if(hot)
-    add_library(${name}_hot OBJECT ${hot})
-    target_include_directories(${name}_hot PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
-    target_link_libraries(${name}_hot PRIVATE ${ARG_LIBRARIES})
-    target_sources(${name} PRIVATE $<TARGET_OBJECTS:${name}_hot>)
-    if(NOT folder STREQUAL "ctl")
-      set_property(GLOBAL APPEND PROPERTY KIWI_HOT_OBJECTS $<TARGET_OBJECTS:${name}_hot>)
-    endif()
-    set_target_properties(${name}_hot PROPERTIES UNITY_BUILD_BATCH_SIZE 24)
-    if(folder STREQUAL "base")
-      kiwi_precompile_headers(${name}_hot ${common_headers})
-    else()
-      target_precompile_headers(${name}_hot REUSE_FROM kiwi_base_hot)
-    endif()
-  endif()
+  set_target_properties(${name} PROPERTIES UNITY_BUILD_BATCH_SIZE 32)
   set_property(GLOBAL APPEND PROPERTY KIWI_FOLDERS ${folder})
+
+  # A precompiled header serves one level of optimisation. Nearly every source from `cluster` on includes the headers
+  # of the request path, which take longer to parse than the sources themselves.
+  if(ARG_OFF_PATH)
+    target_compile_options(${name} PRIVATE ${off_path_options})
+    if(folder STREQUAL "cluster")
+      kiwi_precompile_headers(${name} ${common_headers} [["config/config.h"]] [["request/engine.h"]]
+                              [["request/request_path.h"]])
+    elseif(TARGET kiwi_cluster)
+      target_precompile_headers(${name} REUSE_FROM kiwi_cluster)
+    endif()
+  else()
+    set_property(GLOBAL APPEND PROPERTY KIWI_PATH_OBJECTS
+                 "$<FILTER:$<TARGET_OBJECTS:${name}>,EXCLUDE,${replaceable_pattern}>")
+    if(folder STREQUAL "base")
+      kiwi_precompile_headers(${name} ${common_headers})
+    else()
+      target_precompile_headers(${name} REUSE_FROM kiwi_base)
+    endif()
+  endif()
 endfunction()
 
 # Defines a server program. The further arguments go to add_executable(); their definitions replace
 # those of the libraries.
 function(kiwi_server_executable name)
   # The linker keeps the first copy that it sees of an inline function, so the optimised objects go first.
-  get_property(hot_objects GLOBAL PROPERTY KIWI_HOT_OBJECTS)
-  add_executable(${name} ${ARGN} ${hot_objects} ${PROJECT_SOURCE_DIR}/src/server/main.cc)
+  get_property(path_objects GLOBAL PROPERTY KIWI_PATH_OBJECTS)
+  add_executable(${name} ${ARGN} ${path_objects} ${PROJECT_SOURCE_DIR}/src/server/main.cc)
   target_link_libraries(${name} PRIVATE kiwi_server)
   if(NOT KIWI_SANITIZE)  # Sanitizers bring their own allocator.
     target_link_libraries(${name} PRIVATE deps::jemalloc)
@@ -108,23 +86,19 @@ function(kiwi_embed_files target name)
 endfunction()
 
 # The libraries, in the order of README.md. Each links only libraries above it.
-kiwi_library(base HOT . COLD build health/ host log memory_usage process metrics/report scheduler/scaler
+kiwi_library(base
              LIBRARIES deps::concurrentqueue deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::prometheus
                        deps::spdlog deps::xxhash Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
-kiwi_library(storage HOT . COLD crypt/key_file fs/directory_lock fs/fault_injection_fs kv/backend_files kv/factory
-                                kv/recovery_check kv/leveldb/ kv/rocksdb/
-             LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
-kiwi_library(config LIBRARIES kiwi_storage deps::inih)
-kiwi_library(net HOT . LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
-kiwi_library(keyspace HOT . LIBRARIES kiwi_config deps::lz4 deps::simdjson)
+kiwi_library(storage LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
+kiwi_library(config OFF_PATH LIBRARIES kiwi_storage deps::inih)
+kiwi_library(net LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
+kiwi_library(keyspace LIBRARIES kiwi_config deps::lz4 deps::simdjson)
 # simdjson's header takes seconds to compile, so keep it from the other sources of a unity build.
 set_source_files_properties(keyspace/json/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON SKIP_PRECOMPILE_HEADERS ON)
-kiwi_library(commands HOT . COLD acl/commands acl/file acl/rules core/introspection core/redact
-                                 keys/keyspace_admin scripting/function scripting/script.cc shared_state
-             LIBRARIES kiwi_keyspace kiwi_net deps::lua)
+kiwi_library(commands LIBRARIES kiwi_keyspace kiwi_net deps::lua)
 if(KIWI_SANITIZE STREQUAL "fuzzer")
-  target_compile_definitions(kiwi_commands_hot PRIVATE KIWI_HEAP_REDZONES)
+  target_compile_definitions(kiwi_commands PRIVATE KIWI_HEAP_REDZONES)
 endif()
 # overrides.cc and table.cc in commands/scripting/lua replace these functions, which the Lua library calls.
 foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lua_resume lua_rawgeti lua_getstack
@@ -140,28 +114,24 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lu
                _Z9luaH_getnP5Table)
   target_link_options(kiwi_commands INTERFACE LINKER:--wrap=${symbol})
 endforeach()
-kiwi_library(raft HOT . COLD identity/ core/confchange core/invariants log/cache_log log/open_log node/entry_trace
-                             node/node_options snapshot/ transport/call_hub transport/handshake
-             LIBRARIES kiwi_net deps::lz4)
-kiwi_library(datadir LIBRARIES kiwi_commands kiwi_raft)
-kiwi_library(clients HOT . COLD connection/client_filter sentinel/ replicas/commands replicas/data_file
-             LIBRARIES kiwi_datadir)
-kiwi_library(request HOT . COLD engine memory/client_evictor peer_ request_path LIBRARIES kiwi_clients)
-kiwi_library(cluster HOT shards/log/migration_log shards/migration/key_reader LIBRARIES kiwi_request)
-kiwi_library(backup LIBRARIES kiwi_cluster deps::curl deps::expat)
-kiwi_library(monitoring LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
+kiwi_library(raft LIBRARIES kiwi_net deps::lz4)
+kiwi_library(datadir OFF_PATH LIBRARIES kiwi_commands kiwi_raft)
+kiwi_library(clients LIBRARIES kiwi_datadir)
+kiwi_library(request LIBRARIES kiwi_clients)
+kiwi_library(cluster OFF_PATH LIBRARIES kiwi_request)
+kiwi_library(backup OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::expat)
+kiwi_library(monitoring OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js
                  ${chartjs_INCLUDE_DIR}/chart.min.js)
-kiwi_library(search HOT . COLD language/schema
-             LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
-kiwi_library(server HOT loop_driver LIBRARIES kiwi_backup kiwi_monitoring kiwi_search)
-kiwi_library(ctl HOT import/pipeline import/replayer import/replica_feed LIBRARIES kiwi_server deps::cli11)
+kiwi_library(search LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
+kiwi_library(server OFF_PATH LIBRARIES kiwi_backup kiwi_monitoring kiwi_search)
+kiwi_library(ctl OFF_PATH LIBRARIES kiwi_server deps::cli11)
 
 kiwi_server_executable(kiwi-server)
 
-get_property(hot_objects GLOBAL PROPERTY KIWI_HOT_OBJECTS)
-add_executable(kiwi-ctl ${hot_objects} $<TARGET_OBJECTS:kiwi_ctl_hot> ctl/main.cc)
+get_property(path_objects GLOBAL PROPERTY KIWI_PATH_OBJECTS)
+add_executable(kiwi-ctl ${path_objects} ctl/main.cc)
 target_link_libraries(kiwi-ctl PRIVATE kiwi_ctl)
-target_compile_options(kiwi-ctl PRIVATE $<IF:$<CONFIG:Debug>,-O0,-Og>)
-target_precompile_headers(kiwi-ctl REUSE_FROM kiwi_request)
+target_compile_options(kiwi-ctl PRIVATE ${off_path_options})
+target_precompile_headers(kiwi-ctl REUSE_FROM kiwi_cluster)

@@ -16,6 +16,14 @@ target_link_libraries(kiwi_test_main PUBLIC kiwi_testing)
 get_target_property(common_headers kiwi_base PRECOMPILE_HEADERS)
 kiwi_precompile_headers(kiwi_test_main ${common_headers} <gmock/gmock.h>)
 
+# These cases repeat a test with further seeds or with the optional engines. Tests with the label `slow` run in the slow
+# suite instead of `make test`.
+set(repetitions Seeds/*/2 Seeds/*/3 Seeds/*/4 Seeds/*/5 Seeds/*/6 Seeds/*/7)
+foreach(test All/LogModel All/LogDamage Backends/SnapshotCrash)
+  list(APPEND repetitions ${test}.*/rocksdb ${test}.*/leveldb)
+endforeach()
+list(JOIN repetitions : repetitions)
+
 # kiwi_unit_test(<name> LIBRARIES <target>... [SOURCES <file>...] [ARGS <argument>...])
 #
 # Defines a GoogleTest program and its test.
@@ -44,12 +52,16 @@ get_property(folders GLOBAL PROPERTY KIWI_FOLDERS)
 foreach(folder IN LISTS folders)
   file(GLOB exists CONFIGURE_DEPENDS unit/${folder})
   if(exists)
-    kiwi_unit_test(unit_${folder} LIBRARIES kiwi_${folder})
+    kiwi_unit_test(unit_${folder} LIBRARIES kiwi_${folder} ARGS --gtest_filter=-${repetitions})
     kiwi_add_sources(unit_${folder} unit/${folder})
     if(NOT folder MATCHES "^(base|storage|net|keyspace|raft)$")
       target_link_libraries(unit_${folder} PRIVATE kiwi_command_harness kiwi_test_tables)
     endif()
   endif()
+endforeach()
+foreach(folder datadir keyspace raft)
+  add_test(NAME unit_${folder}_repetitions COMMAND unit_${folder} --gtest_filter=${repetitions})
+  set_tests_properties(unit_${folder}_repetitions PROPERTIES LABELS "unit;slow")
 endforeach()
 
 add_subdirectory(chaos)

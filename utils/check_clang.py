@@ -19,8 +19,8 @@ from check_layers import INCLUDE, ROOT
 CLANG = "clang++-19"
 CLANG_TIDY = "clang-tidy-19"
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "kiwi" / "lint"
-# `make test-asan` needs these targets anyway, so building them is the cheapest way to get their warnings.
-BUILT = ["kiwi-server", "kiwi-ctl", "unit_tests"]
+# The gate needs these targets anyway, so building them is the cheapest way to get their warnings.
+BUILT = ["kiwi-server", "kiwi-ctl"]
 USING = re.compile(r"^ *(using [\w:]+;|namespace \w+ =)", re.MULTILINE)
 
 
@@ -56,7 +56,7 @@ class CachedRunner:
         pending = [task for task in tasks if not self._marker(*task).exists()]
         if limit is not None and len(pending) > limit:
             print(f"The next check leaves out the {len(pending) - limit} inputs that changed least recently. "
-                  "`make lint-all` checks them.", flush=True)
+                  "`make suite NAME=lint-all` checks them.", flush=True)
         with concurrent.futures.ThreadPoolExecutor(self.jobs) as pool:
             return [problem for problem in pool.map(lambda task: self._run_one(*task), pending[:limit]) if problem]
 
@@ -125,7 +125,8 @@ def _parse(path, unit):
 
 def _alone(path, unit):
     # The precompiled header of the upper libraries contains Kiwi's own headers, and would hide their absence.
-    unit = unit._replace(flags=[flag.replace("/kiwi_request.dir/", "/kiwi_base.dir/") for flag in unit.flags])
+    flags = [flag.replace("/kiwi_cluster.dir/", "/kiwi_base.dir/") for flag in unit.flags]
+    unit = unit._replace(flags=[flag for flag in flags if flag != "-O0"])  # The header of base is optimised.
     if path.suffix == ".cc" and USING.search(path.read_text()):
         return path, [CLANG_TIDY, "--quiet", "--checks=-*,misc-unused-*-decls", path, "--", *unit.flags]
     return _parse(path, unit)

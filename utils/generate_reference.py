@@ -34,8 +34,8 @@ have the ACL category `@search`."""
 OPTIONS_INTRO = """# Options
 
 Use these names on the command line (`--raft.fsync no`) and with CONFIG, and in a `redis.conf`. In an INI file, write
-the last part of the name under its `[section]`, as `kiwi-server --print-config` does. Most servers need only the basic
-options. CONFIG SET can change the options marked *live*. Redis options without
+the last part of the name under its `[section]`, as `kiwi-server --print-config` does. Most servers need only the twenty
+basic options, which come first. CONFIG SET can change the options marked *live*. Redis options without
 effect in Kiwi are not listed. See also [Configure](../guides/configure.md)."""
 
 TABLE_HEAD = ["", "| option | default | allowed | live | meaning |", "|---|---|---|---|---|"]

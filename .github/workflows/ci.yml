@@ -35,8 +35,8 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - name: Keep objects, lint results and the reference server
-        uses: actions/cache@v4
+      - name: Restore objects, lint results, the reference server and the record of passes
+        uses: actions/cache/restore@v4
         with:
           path: |
             ~/.cache/ccache
@@ -48,7 +48,20 @@ jobs:
         run: .ci/run
       - name: Run make nightly
         if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: make nightly
+        # This job cannot commit the record of passes, so the cache carries it from one night to the next.
+        run: |
+          mkdir -p ~/.cache/kiwi
+          cat ~/.cache/kiwi/suites_passed.txt >>tests/suites_passed.txt || true
+          trap 'cp tests/suites_passed.txt ~/.cache/kiwi' EXIT
+          make nightly MINUTES=180
+      - name: Save the cache, even after a failure
+        if: ${{ !cancelled() }}
+        uses: actions/cache/save@v4
+        with:
+          path: |
+            ~/.cache/ccache
+            ~/.cache/kiwi
+          key: debian-${{ matrix.debian }}-${{ github.run_id }}
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

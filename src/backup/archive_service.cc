@@ -3,9 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <optional>
-#include <thread>
 #include <tuple>
 #include <utility>
 
@@ -40,21 +38,6 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
   if (entries.ok()) return Fingerprint(entries->front());
   if (entries.status().code() == StatusCode::kCompacted) return kUnknownFingerprint;
   return entries.status();
-}
-
-// Waits until a majority has synced entry `index` to disk. Returns false if that takes more than
-// two seconds; members sync within a second of being asked. With raft.fsync `everysec` or `no`, a
-// power cut can undo committed entries, so archiving unsynced entries could make the archive
-// contradict the log.
-bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
-  constexpr std::chrono::milliseconds kPauseMax(50);
-  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
-  for (std::chrono::milliseconds pause(1); !node.replicas().MajoritySynced(index);
-       pause = std::min(2 * pause, kPauseMax)) {
-    if (std::chrono::steady_clock::now() > deadline) return false;
-    std::this_thread::sleep_for(pause);
-  }
-  return true;
 }
 
 }  // namespace
@@ -149,7 +132,10 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
     committed = core.log().Matches(index, previous_term) &&
                 core.log().Matches(entries.back().index, entries.back().term);
   });
-  if (!committed || !AwaitMajoritySynced(node_, entries.back().index)) return std::string();
+  // With raft.fsync `everysec` or `no`, a power cut can undo committed entries, and the archive
+  // would then contradict the log. Members sync within a second of being asked.
+  const auto synced = [&] { return node_.replicas().MajoritySynced(entries.back().index); };
+  if (!committed || !node_.runtime().After(2s).Poll(synced, {1ms, 50ms})) return std::string();
   return EncodeFrame(generation, previous_term, previous_fingerprint, entries,
                      engine_.disk().shared_keys());
 }

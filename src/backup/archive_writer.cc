@@ -48,6 +48,9 @@ Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
   KIWI_RETURN_IF_ERROR(CheckArchiveLocation(dir));
   std::unique_ptr<Writer> writer(new Writer(dir));
   if (!InBucket(dir)) {
+    // Taking the lock writes a file, so check the format first.
+    if (const Status s = ReadManifest(dir).status(); s.code() == StatusCode::kSerialization)
+      return s;
     KIWI_ASSIGN_OR_RETURN(writer->files_, storage::OpenFiles(dir, nullptr));
     KIWI_ASSIGN_OR_RETURN(writer->lock_, storage::DirectoryLock::Take(dir));
   }

@@ -43,8 +43,8 @@ Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& s
 
 }  // namespace
 
-Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
-                  const acl::AclUserTable* users, Clock* clock) {
+Status Stage(const datadir::DataDirOptions& options,
+             FunctionRef<Status(const std::string& path)> write) {
   KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
   datadir::StagedFile staged(options.dir, options.keys);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
@@ -52,27 +52,37 @@ Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& s
   // Nothing to do: an earlier start has restored the backup, and was interrupted while
   // bootstrapping the cluster from it.
   if (pending && stored->token.value().staged.starts_with(identity::kClonePrefix)) return {};
-  // A cache leaves no data behind, so a supervisor that repeats the command line would bring old
-  // values back after every crash.
-  const std::string mark = options.dir + "/restored";
-  if (options.cache_mode() && storage::Exists(mark)) {
-    return {StatusCode::kInvalidArgument,
-            "this cache has been restored before, and the backup may be stale by now; start it "
-            "without --restore-from, or remove " +
-                mark};
-  }
-  if (pending || !datadir::IsUninitialized(datadir::PlaceOf(options))) {
+  const datadir::DataPlace place = datadir::PlaceOf(options);
+  if (pending || !datadir::IsUninitialized(place)) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
+                " or the log directory " + place.log_path +
                 " is not empty. If an earlier restore has filled it, start kiwi-server --dir " +
                 options.dir + "; kiwi-ctl recover restores a cluster that runs"};
   }
   KIWI_RETURN_IF_ERROR(staged.Remove());
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(staged.workplace()));
-  Status written = WriteClone(options, source, users, staged.path(), clock);
-  if (written.ok() && options.cache_mode()) written = storage::ReplaceFile(mark, "");
+  Status written = write(staged.path());
   if (!written.ok()) (void)staged.Remove();
-  return written.WithContext("cannot restore");
+  return written;
+}
+
+Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
+                  const acl::AclUserTable* users, Clock* clock) {
+  return Stage(options, [&](const std::string& path) -> Status {
+    // A cache leaves no data behind, so a supervisor that repeats the command line would bring old
+    // values back after every crash.
+    const std::string mark = options.dir + "/restored";
+    if (options.cache_mode() && storage::Exists(mark)) {
+      return {StatusCode::kInvalidArgument,
+              "this cache has been restored before, and the backup may be stale by now; start it "
+              "without --restore-from, or remove " +
+                  mark};
+    }
+    Status written = WriteClone(options, source, users, path, clock);
+    if (written.ok() && options.cache_mode()) written = storage::ReplaceFile(mark, "");
+    return written.WithContext("cannot restore");
+  });
 }
 
 Status BackupFetches::Begin(uint64_t client_id) {

@@ -12,6 +12,7 @@
 #include "backup/rdb_saver.h"
 #include "backup/restore.h"
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
@@ -27,10 +28,13 @@ class Engine;
 
 namespace kiwi::backup {
 
-// Restores a backup or an archive into the datadir::StagedFile of an empty data directory. At its
-// next start, the server bootstraps a new cluster from that file. If `users` is not null, it takes
-// precedence over the restored ACL users. Returns kInvalidArgument if the directory has data. After
-// any error the directory is still uninitialized.
+// Lets `write` create the datadir::StagedFile of an empty data directory at `path`. At its next
+// start, the server bootstraps a new cluster from that file. Returns kInvalidArgument if the
+// directory has data. After any error the directory is still uninitialized.
+Status Stage(const datadir::DataDirOptions& options,
+             FunctionRef<Status(const std::string& path)> write);
+// Stages a backup or an archive. If `users` is not null, it takes precedence over the restored ACL
+// users.
 Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 

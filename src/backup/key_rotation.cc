@@ -99,9 +99,13 @@ constexpr std::chrono::seconds kKeyCommandInterval{10};
 
 }  // namespace
 
+KeyWatch::KeyWatch(request::Engine* engine)
+    : engine_(*engine),
+      thread_("kiwi-keys", &engine->node().runtime(), runtime::Phase::kBeforeDrain) {}
+
 Status KeyWatch::Start() {
   if (engine_.disk().keys().source().empty()) return {};
-  return thread_.StartLoop("kiwi-keys", [this] {
+  return thread_.StartLoop([this] {
     const bool file = !engine_.disk().keys().source().file.empty();
     while (thread_.Sleep(file ? kKeyFileInterval : kKeyCommandInterval)) Check();
   });

@@ -5,8 +5,8 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 
 namespace kiwi::request {
 class Engine;
@@ -50,15 +50,14 @@ class KeyRotation {
 // has been lost, the operator can still rotate to a new one as long as the node keeps running. The
 // check runs on its own thread, because storage.encryption-key-command may hang.
 //
-// One thread calls Start and Stop. Any thread may call fault().
+// Thread-safe.
 class KeyWatch {
  public:
   // `engine` must outlive the watch.
-  explicit KeyWatch(request::Engine* engine) : engine_(*engine) {}
+  explicit KeyWatch(request::Engine* engine);
 
   // Does nothing on a node without a key source.
   Status Start();
-  void Stop() { thread_.Stop(); }
   // Returns the encryption key error that would prevent this node from restarting, or an empty
   // string.
   std::string fault() const KIWI_EXCLUDES(mu_);
@@ -70,7 +69,7 @@ class KeyWatch {
   mutable Mutex mu_;
   std::string fault_ KIWI_GUARDED_BY(mu_);
   // Declared last so that it is destroyed first: the thread uses the other fields.
-  ServiceThread thread_;
+  runtime::Service thread_;
 };
 
 }  // namespace kiwi::backup

@@ -52,7 +52,7 @@ config::Rows SaveRows(SaveOptions& o) {
   return {
       Text("storage.dbfilename", &o.file_name, kFromField, kRedis,
            "Name of the RDB file that SAVE and BGSAVE write in dir. It must end in .rdb. The "
-           "server never loads this file."),
+           "first start of a single node adopts such a file of Redis or Valkey."),
       Row(OptionType::kSavePoints, "storage.save", &o.points, "", kRedis | kMutable,
           "Pairs of seconds and changes. BGSAVE runs by itself once both numbers of a pair have "
           "been reached since the last save. Writes are durable without this option."),
@@ -121,27 +121,41 @@ void RdbSaver::SetOptions(const SaveOptions& options) {
   options_ = options;
 }
 
+void RdbSaver::ReadSaveTime() {
+  const uint64_t cluster_id = engine_.node().membership().cluster_id;
+  MutexLock lock(mu_);
+  const std::string path = FilePath();
+  if (ClusterOfRdbFile(path) == cluster_id) saved_unix_s_ = ModifiedUnixS(path);
+}
+
+std::string RdbSaver::FilePath() const { return engine_.disk().path() + "/" + options_.file_name; }
+
+// A save may wait for a checkpoint, so its thread is joined only once the Raft node is closed.
+RdbSaver::RdbSaver(request::Engine* engine, Clock* clock)
+    : engine_(*engine),
+      clock_(*clock),
+      thread_("kiwi-save", &engine->node().runtime(), runtime::Phase::kAfterClose) {
+  engine->node().runtime().OnStop(runtime::Phase::kBeforeDrain, [this] {
+    MutexLock lock(mu_);
+    interrupted_ = true;
+    cancelled_ = true;
+    save_ended_.NotifyAll();
+  });
+}
+
 Status RdbSaver::Start(std::function<Status()> catch_up, uint64_t reserve_bytes) {
   catch_up_ = std::move(catch_up);
   reserve_bytes_ = reserve_bytes;
-  const uint64_t cluster_id = engine_.node().membership().cluster_id;
+  ReadSaveTime();
   {
     MutexLock lock(mu_);
-    path_ = engine_.disk().path() + "/" + options_.file_name;
+    path_ = FilePath();
     saved_ns_ = clock_.MonotonicNs();
     if (engine_.disk().loaded_index() == 0) saved_version_.store = engine_.snapshots().store();
-    if (ClusterOfRdbFile(path_) == cluster_id) saved_unix_s_ = ModifiedUnixS(path_);
   }
   if (!engine_.disk().persistent()) return {};
   (void)storage::RemoveAll(path_ + storage::kPartialSuffix);  // The next save tries again.
-  return thread_.Start("kiwi-save", kSavePointTickMs, [this] { Tick(); });
-}
-
-void RdbSaver::Interrupt() {
-  MutexLock lock(mu_);
-  interrupted_ = true;
-  cancelled_ = true;
-  save_ended_.NotifyAll();
+  return thread_.Start(kSavePointTickMs * 1ms, [this] { Tick(); });
 }
 
 Status RdbSaver::CheckPossible() const {

@@ -16,8 +16,8 @@
 #include "base/clock.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "config/option.h"
 
 namespace kiwi::datadir {
@@ -59,18 +59,17 @@ class RdbSaver {
   };
 
   // The arguments must outlive this object.
-  RdbSaver(request::Engine* engine, Clock* clock) : engine_(*engine), clock_(*clock) {}
+  RdbSaver(request::Engine* engine, Clock* clock);
 
   // Call this before Start, and after each change. The file name must not change.
   void SetOptions(const SaveOptions& options) KIWI_EXCLUDES(mu_);
+  // Reads the time of a file that an earlier process has saved. Start does this too, so call it
+  // only if clients are served before Start. The Raft node must be open.
+  void ReadSaveTime() KIWI_EXCLUDES(mu_);
   // Removes an unfinished file, and starts the thread. Call this after the Raft node has started.
   // `catch_up` blocks until the node has applied all acknowledged writes. `reserve_bytes` is the
   // size of the datadir::DiskReserve.
   Status Start(std::function<Status()> catch_up, uint64_t reserve_bytes) KIWI_EXCLUDES(mu_);
-  // Cancels the running save, and makes current and future callers fail with kAborted.
-  void Interrupt() KIWI_EXCLUDES(mu_);
-  // Waits for the thread. Call this after Interrupt, once the Raft node has stopped.
-  void Stop() { thread_.Stop(); }
 
   // Blocks until a file with every write acknowledged before the call is durable. Errors:
   // kFailedPrecondition if this node's options rule out the file, kNoSpace, kAborted, and those of
@@ -99,6 +98,7 @@ class RdbSaver {
     std::weak_ptr<datadir::StateStore> store;
   };
 
+  std::string FilePath() const KIWI_REQUIRES(mu_);
   // Returns the reason if a save cannot succeed now.
   Status CheckPossible() const;
   Status CheckSpace() const;
@@ -142,7 +142,7 @@ class RdbSaver {
   int64_t retry_ns_ KIWI_GUARDED_BY(mu_) = 0;  // No save point is due before this time.
   int64_t duration_s_ KIWI_GUARDED_BY(mu_) = -1;
 
-  ServiceThread thread_;  // Last, so that it stops first.
+  runtime::Service thread_;  // Last, so that it stops first.
 };
 
 }  // namespace kiwi::backup

@@ -11,6 +11,7 @@
 #include "backup/location.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/random.h"
 #include "commands/keys/dump.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
@@ -234,6 +235,16 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
     time.unix_offset_ms = clock->WallMs() - time.now_ms;
     image.name_ += " keep-ttl";
   }
+  return image;
+}
+
+Image Image::Empty(keyspace::KeyspaceOptions options, Clock* clock) {
+  options.hash_seed = EntropySeed();
+  Image image;
+  image.keyspace_ = std::make_unique<keyspace::Keyspace>(options);
+  image.host_.meta.index = image.host_.meta.term = 1;
+  image.host_.clock.now_ms = image.unix_ms_ = clock->WallMs();
+  image.name_ = std::to_string(options.hash_seed);
   return image;
 }
 

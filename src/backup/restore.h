@@ -35,6 +35,8 @@ class Image {
   // caller must call lua::ReserveApplyInterpreter.
   static Result<Image> Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                             Clock* clock);
+  // Returns an image without keys, whose replicated clock is the Unix time of `clock`.
+  static Image Empty(keyspace::KeyspaceOptions options, Clock* clock);
 
   keyspace::Keyspace& keyspace() const { return *keyspace_; }
   // Returns the Raft metadata at the restored point. Its membership is that of the source cluster.

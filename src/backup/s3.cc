@@ -15,7 +15,6 @@
 #include <algorithm>
 #include <array>
 #include <cctype>
-#include <chrono>
 #include <cstdlib>
 #include <ctime>
 #include <fstream>
@@ -23,11 +22,11 @@
 #include <memory>
 #include <set>
 #include <sstream>
-#include <thread>
 #include <utility>
 
 #include "base/numbers.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "base/text.h"
 
 namespace kiwi::backup::s3 {
@@ -189,8 +188,6 @@ class Xml {
 constexpr long kConnectTimeoutS = 10;
 constexpr long kStallTimeoutS = 30;
 constexpr uint64_t kAttemptsDefault = 8;
-constexpr std::chrono::milliseconds kFirstPause(100);
-constexpr std::chrono::milliseconds kPauseMax(5000);
 constexpr int kStallsMax = 2;
 // Identifies the request that has written an object.
 constexpr char kWriteIdHeader[] = "x-amz-meta-kiwi-write";
@@ -419,12 +416,12 @@ Result<Response> Send(const Request& request) {
   uint64_t attempts = 0;
   if (!ParseUint64(Variable("AWS_MAX_ATTEMPTS"), &attempts)) attempts = kAttemptsDefault;
   int stalls = 0;
-  for (auto pause = kFirstPause;; pause = std::min(2 * pause, kPauseMax), --attempts) {
+  for (runtime::Backoff backoff(100ms, 5s);; --attempts) {
     Result<Response> response = SendOnce(request);
     if (!response.ok()) return response.status().WithContext(request.url);
     if (response->transfer == CURLE_OPERATION_TIMEDOUT) ++stalls;
     if (!response->Transient() || attempts <= 1 || stalls == kStallsMax) return response;
-    std::this_thread::sleep_for(pause);
+    runtime::Pause(backoff.Next());
   }
 }
 

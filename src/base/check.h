@@ -6,6 +6,10 @@ namespace kiwi {
 // Prints "file:line: check failed: <expr>: <message>" to standard error and aborts.
 [[noreturn]] void CheckFailed(const char* file, int line, const char* expr, const char* message);
 
+// A handler for std::set_terminate. Unlike the default one, it reports the exception with a single
+// write, so that the log lines of other threads cannot split the report.
+[[noreturn]] void ReportUncaughtException();
+
 }  // namespace kiwi
 
 // Active in all builds. Use it where continuing could lose or corrupt data.

@@ -7,7 +7,9 @@
 #include <algorithm>
 #include <cstddef>
 #include <fstream>
+#include <map>
 #include <string>
+#include <utility>
 
 // These weak symbols are null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl are built
 // without it.
@@ -85,16 +87,41 @@ std::string ReadAllocatorReport() {
 
 namespace {
 
-// Lowers *limit to the smallest value found in `file`, looking in the cgroup `group` and each of
-// its ancestors. The value "max" means no limit.
+struct Cgroup {
+  std::string folder;
+  uint64_t limit_bytes = 0;
+};
+
+// Looks for a limit below that of *tightest in `file`, in the cgroup `group` and each of its
+// ancestors. The value "max" means no limit.
 void ApplyLimits(const std::string& mount, std::string group, const char* file,
-                 std::optional<uint64_t>* limit) {
+                 std::optional<Cgroup>* tightest) {
   for (;; group.resize(group.rfind('/'))) {
-    if (uint64_t bytes = 0; std::ifstream(mount + group + "/" + file) >> bytes) {
-      *limit = std::min(bytes, limit->value_or(bytes));
+    Cgroup found{.folder = mount + group};
+    if (std::ifstream(found.folder + "/" + file) >> found.limit_bytes &&
+        (!*tightest || found.limit_bytes < (*tightest)->limit_bytes)) {
+      *tightest = std::move(found);
     }
     if (group.find('/') == std::string::npos) return;
   }
+}
+
+std::optional<Cgroup> FindTightestCgroup(const std::string& root) {
+  std::optional<Cgroup> tightest;
+  // Each line is "number:controllers:path". For cgroup v2, the controllers field is empty.
+  std::ifstream groups(root + "/proc/self/cgroup");
+  std::string number;
+  std::string controllers;
+  std::string path;
+  while (std::getline(groups, number, ':') && std::getline(groups, controllers, ':') &&
+         std::getline(groups, path)) {
+    if (controllers.empty()) {
+      ApplyLimits(root + "/sys/fs/cgroup", path, "memory.max", &tightest);
+    } else if (controllers == "memory") {
+      ApplyLimits(root + "/sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &tightest);
+    }
+  }
+  return tightest;
 }
 
 struct ResidentMemory {
@@ -136,21 +163,24 @@ std::optional<uint64_t> AvailableBytes() {
 }
 
 std::optional<uint64_t> CgroupLimitBytes(const std::string& root) {
-  std::optional<uint64_t> limit;
-  // Each line is "number:controllers:path". For cgroup v2, the controllers field is empty.
-  std::ifstream groups(root + "/proc/self/cgroup");
-  std::string number;
-  std::string controllers;
-  std::string path;
-  while (std::getline(groups, number, ':') && std::getline(groups, controllers, ':') &&
-         std::getline(groups, path)) {
-    if (controllers.empty()) {
-      ApplyLimits(root + "/sys/fs/cgroup", path, "memory.max", &limit);
-    } else if (controllers == "memory") {
-      ApplyLimits(root + "/sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &limit);
-    }
-  }
-  return limit;
+  const std::optional<Cgroup> group = FindTightestCgroup(root);
+  return group ? std::optional(group->limit_bytes) : std::nullopt;
+}
+
+uint64_t LimitBytes() { return std::min(PhysicalBytes(), CgroupLimitBytes().value_or(UINT64_MAX)); }
+
+std::optional<CgroupUsage> ReadCgroupUsage(const std::string& root) {
+  const std::optional<Cgroup> group = FindTightestCgroup(root);
+  if (!group) return std::nullopt;
+  std::map<std::string, uint64_t> stat;
+  std::ifstream file(group->folder + "/memory.stat");
+  for (std::string name; file >> name;) file >> stat[name];
+  const bool v1 = stat.contains("total_rss");
+  return CgroupUsage{.limit_bytes = group->limit_bytes,
+                     .unreclaimable_bytes = v1 ? stat["total_rss"] + stat["total_shmem"]
+                                               : stat["anon"] + stat["shmem"] + stat["sock"] +
+                                                     stat["kernel_stack"] + stat["pagetables"] +
+                                                     stat["slab_unreclaimable"]};
 }
 
 }  // namespace kiwi::memory

@@ -38,5 +38,14 @@ std::optional<uint64_t> AvailableBytes();
 // nullopt if there is none. Containers and systemd units set such limits. /proc and /sys are looked
 // up below `root`.
 std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
+// Returns the most memory that this process can get: its cgroup's limit, or the machine's RAM.
+uint64_t LimitBytes();
+
+struct CgroupUsage {
+  uint64_t limit_bytes = 0;
+  uint64_t unreclaimable_bytes = 0;  // Without the page cache, which the kernel drops if it must.
+};
+// Returns the usage of the cgroup whose limit CgroupLimitBytes returns.
+std::optional<CgroupUsage> ReadCgroupUsage(const std::string& root = "");
 
 }  // namespace kiwi::memory

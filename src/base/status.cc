@@ -1,12 +1,6 @@
 #include "base/status.h"
 
 namespace kiwi {
-namespace {
-
-constexpr StatusCode kLastWireCode = StatusCode::kAborted;
-
-}  // namespace
-
 std::string_view StatusCodeName(StatusCode code) {
   switch (code) {
     case StatusCode::kOk:
@@ -53,13 +47,8 @@ std::string_view StatusCodeName(StatusCode code) {
   return "Unknown";
 }
 
-StatusCode ToWireCode(StatusCode code) {
-  if (code <= kLastWireCode) return code;
-  return code == StatusCode::kMismatch ? StatusCode::kConfig : StatusCode::kAborted;
-}
-
 StatusCode FromWireCode(StatusCode code) {
-  return code <= kLastWireCode ? code : StatusCode::kSerialization;
+  return code <= StatusCode::kMismatch ? code : StatusCode::kSerialization;
 }
 
 Status::Status(StatusCode code, std::string message) {

@@ -28,24 +28,19 @@ enum class StatusCode : unsigned char {
   kSnapshotTemporarilyUnavailable = 10,  // Raft: no snapshot is ready to be sent yet.
   kNotLeader = 11,                       // Only the leader can do this; ask the leader.
   kNoQuorum = 12,                        // Too few voters are reachable, so nothing was proposed.
-  kConfig = 13,         // The setup (options, keys, certificates, membership) does not allow this.
-  kSerialization = 14,  // This release cannot decode the message or the format version.
-  kNetwork = 15,        // A connection failed or timed out; a request may still have arrived.
-  kAborted = 16,        // Interrupted, as by a shutdown or a failover; may be partly done.
-
-  // The following codes are never sent to other nodes: ToWireCode maps them to the codes above. Add
-  // new codes here.
-  kUnknownOutcome,      // A change was submitted but not confirmed; it may still take effect.
-  kFailedPrecondition,  // The current state does not allow the operation, so nothing was done.
-  kMismatch,            // The server or log history that was found is not the expected one.
+  kConfig = 13,          // The setup (options, keys, certificates, membership) does not allow this.
+  kSerialization = 14,   // This release cannot decode the message or the format version.
+  kNetwork = 15,         // A connection failed or timed out.
+  kAborted = 16,         // Interrupted, as by a shutdown or a failover; may be partly done.
+  kUnknownOutcome = 17,  // A change was submitted, not confirmed, and may still take effect.
+  kFailedPrecondition = 18,  // The current state does not allow this, so nothing was done.
+  kMismatch = 19,            // The server or log history that was found is not the expected one.
 };
 
 // The code's name as it appears in logs, e.g. "Corruption".
 std::string_view StatusCodeName(StatusCode code);
 
-// Maps `code` to one that every release understands, for sending to another node.
-StatusCode ToWireCode(StatusCode code);
-// Validates a code received from another node. Returns kSerialization if it is not a wire code.
+// Validates a code received from another node. Returns kSerialization if this build lacks it.
 StatusCode FromWireCode(StatusCode code);
 
 // Immutable and copyable. An ok status is a null pointer.

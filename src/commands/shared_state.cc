@@ -16,7 +16,6 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
@@ -27,6 +26,7 @@ namespace {
 using keyspace::Records;
 
 constexpr std::string_view kKeepUsersCommand = "_keep-users";
+constexpr std::string_view kKeepDefinitionsCommand = "_keep-definitions";
 constexpr std::string_view kAddUsers = "add";
 // The name prefix of all ACL records: both the per-user records (acl::kUserRecords) and those that
 // concern all users.
@@ -75,6 +75,13 @@ struct SharedState {
 
   static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.indexes); }
   bool operator==(const SharedState&) const = default;
+};
+
+struct Definitions {
+  SharedState state;                      // Without users.
+  std::optional<std::string> configured;  // The text of kConfiguredSettingsRecord.
+
+  static auto Fields(auto& d) { return std::tie(d.state, d.configured); }
 };
 
 // The leading field of kShardRecord, which is all that this file needs. Decoding skips the other
@@ -185,10 +192,14 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
   return keyspace.ChangeSettings(wanted);
 }
 
-// Leaves unchanged definitions untouched, so that their indexes are not built again. Does nothing
-// in a shard that may have nodes of version 0.9, because those skip the definitions.
+size_t CountIndexes(const Records& records) {
+  size_t count = 0;
+  records.ForEach(kIndexRecords, [&count](std::string_view, const Records::Text&) { ++count; });
+  return count;
+}
+
+// Leaves unchanged definitions untouched, so that their indexes are not built again.
 void InstallIndexes(Context& ctx, const std::vector<SharedIndex>& indexes) {
-  if (ctx.db.access().feature_level < keyspace::kSearchLevel) return;
   Records& records = ctx.keyspace.records();
   for (const SharedIndex& present : CaptureIndexes(records)) {
     if (std::ranges::find(indexes, present) == indexes.end()) records.Remove(present.record);
@@ -198,26 +209,33 @@ void InstallIndexes(Context& ctx, const std::vector<SharedIndex>& indexes) {
   }
 }
 
+// Installs everything but the users. Changes nothing if it fails.
+Status InstallDefinitions(Context& ctx, const SharedState& state) {
+  KIWI_ASSIGN_OR_RETURN(std::vector<keyspace::LibraryRef> libraries,
+                        CompileLibraries(ctx.keyspace.scripts(), state.libraries));
+  KIWI_RETURN_IF_ERROR(InstallSettings(ctx.keyspace, state.settings));
+  ctx.keyspace.scripts().SetLibraries(std::move(libraries));
+  InstallIndexes(ctx, state.indexes);
+  return {};
+}
+
 void SharedCopy(Context& ctx) {
   Records& records = ctx.keyspace.records();
   uint64_t version = 0;
   const std::optional<SharedState> state = kiwi::Decode<SharedState>(ctx.args[2]);
   if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
-  // A shard that got this version before its upgrade has skipped the definitions.
-  if (version == SharedVersion(records) && CountIndexes(records) == 0)
-    InstallIndexes(ctx, state->indexes);
   if (version <= SharedVersion(records)) return ctx.reply.Ok();
+  const Status status = InstallDefinitions(ctx, *state);
+  if (status.ok()) InstallUsers(records, state->users, version);
+  ReplyShardStatus(ctx.reply, status);
+}
 
-  // Compile the libraries and install the settings first, because only these steps can fail.
-  Result<std::vector<keyspace::LibraryRef>> libraries =
-      CompileLibraries(ctx.keyspace.scripts(), state->libraries);
-  const Status status =
-      libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
-  if (status.ok()) {
-    ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
-    InstallIndexes(ctx, state->indexes);
-    InstallUsers(records, state->users, version);
-  }
+void KeepDefinitions(Context& ctx) {
+  const std::optional<Definitions> kept = kiwi::Decode<Definitions>(ctx.args[1]);
+  if (!kept) return ctx.reply.Error(kSyntaxError);
+  const Status status = InstallDefinitions(ctx, kept->state);
+  if (status.ok() && kept->configured)
+    ctx.keyspace.records().Set(kConfiguredSettingsRecord, *kept->configured);
   ReplyShardStatus(ctx.reply, status);
 }
 
@@ -296,12 +314,14 @@ void ChangeIndexes(Context& ctx) {
   ctx.reply.Ok();
 }
 
+void RecordConfig(Context& ctx) {
+  const std::optional<keyspace::KeyspaceOptions> configured = DecodeSettings(ctx.args[1]);
+  if (!configured) return ctx.reply.Error(kSyntaxError);
+  RecordConfiguredSettings(ctx.keyspace.records(), *configured);
+  ctx.reply.Ok();
+}
+
 void FirstConfig(Context& ctx) {
-  if (ctx.args.size() == 2) {
-    if (const auto configured = DecodeSettings(ctx.args[1]))
-      RecordConfiguredSettings(ctx.keyspace.records(), *configured);
-    return ctx.reply.Ok();
-  }
   if (ctx.keyspace.options().settled) return ctx.reply.Ok();
   Shared<ChangeSettings>(ctx);
   RecordConfiguredSettings(ctx.keyspace.records(), ctx.keyspace.options());
@@ -321,6 +341,11 @@ constexpr CommandSpec kSharedStateCommands[] = {
     Spec(acl::kFirstUsersCommand, Shared<ChangeUsers>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
           "Gives a new cluster the users of its first leader."}),
+    Spec(acl::kKnownFileCommand, Shared<ChangeUsers>, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(1)", "Records the digest of an ACL file that was loaded or saved."}),
+    Spec(acl::kEditedUsersCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Replaces all ACL users if their file has changed."}),
     Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Changes settings that are equal on all nodes."},
@@ -328,17 +353,24 @@ constexpr CommandSpec kSharedStateCommands[] = {
     Spec(kFirstConfigCommand, FirstConfig, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Gives a new cluster the settings of its first leader."}),
+    Spec(kRecordConfigCommand, RecordConfig, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of settings",
+          "Records the settings on which the voters' configurations agree."}),
     Spec(kFunctionCommand, Shared<ChangeFunctions>, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of functions",
           "Changes the libraries of a sharded cluster."},
          {.group = Group::kScripting, .effect = effects::Functions}),
-    Spec(kIndexCommand, Shared<ChangeIndexes>, -2, kShardWriteFlags, kNoKeys,
-         {"", "7.0.0", "O(N) where N is the number of indexes", "Creates or drops a search index."},
-         {.feature_level = keyspace::kSearchLevel}),
+    Spec(
+        kIndexCommand, Shared<ChangeIndexes>, -2, kShardWriteFlags, kNoKeys,
+        {"", "7.0.0", "O(N) where N is the number of indexes", "Creates or drops a search index."}),
     Spec(kSharedCopyCommand, SharedCopy, 3, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of all users and libraries",
           "Gives a shard the users, functions and settings of the first shard."},
          {.effect = effects::Functions, .redact = redact::AclUser}),
+    Spec(kKeepDefinitionsCommand, KeepDefinitions, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of all libraries",
+          "Gives an emptied cache the functions, indexes and settings of a survivor."},
+         {.effect = effects::Functions}),
     Spec(kKeepUsersCommand,
          [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); }, 3,
          kShardWriteFlags, kNoKeys,
@@ -368,12 +400,6 @@ std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string sta
   return {std::string(kSharedCopyCommand), std::to_string(version), std::move(state)};
 }
 
-size_t CountIndexes(const Records& records) {
-  size_t count = 0;
-  records.ForEach(kIndexRecords, [&count](std::string_view, const Records::Text&) { ++count; });
-  return count;
-}
-
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted) {
   std::vector<std::string> args = {std::string(kFirstConfigCommand)};
   for (const auto& [name, value] : NonDefaultSettings(wanted))
@@ -382,7 +408,7 @@ std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions&
 }
 
 std::vector<std::string> MakeRecordConfigCommand(const keyspace::KeyspaceOptions& configured) {
-  return {std::string(kFirstConfigCommand), EncodeSettings(configured)};
+  return {std::string(kRecordConfigCommand), EncodeSettings(configured)};
 }
 
 std::string EncodeSettings(const keyspace::KeyspaceOptions& options) {
@@ -406,8 +432,9 @@ std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records
 
 bool IsSharedChange(const std::vector<std::string>& args) {
   static constexpr std::string_view kChanges[] = {
-      acl::kSetUserCommand, acl::kDeleteUsersCommand, acl::kReplaceUsersCommand,
-      kConfigCommand,       kFunctionCommand,         kIndexCommand};
+      acl::kSetUserCommand,   acl::kDeleteUsersCommand, acl::kReplaceUsersCommand,
+      acl::kKnownFileCommand, kConfigCommand,           kFunctionCommand,
+      kIndexCommand};
   return !args.empty() && std::ranges::count(kChanges, std::string_view(args[0])) != 0 &&
          CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
 }
@@ -445,6 +472,19 @@ Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add)
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add) {
   return {std::string(kKeepUsersCommand), std::string(add ? kAddUsers : "replace"),
           std::move(encoded)};
+}
+
+std::string EncodeDefinitions(keyspace::Keyspace& keyspace) {
+  if (!keyspace.options().settled) return {};
+  Definitions definitions{.state = CaptureSharedState(keyspace), .configured = std::nullopt};
+  definitions.state.users.clear();
+  if (const Records::Text text = keyspace.records().Find(kConfiguredSettingsRecord))
+    definitions.configured = *text;
+  return kiwi::Encode(definitions);
+}
+
+std::vector<std::string> MakeKeepDefinitionsCommand(std::string encoded) {
+  return {std::string(kKeepDefinitionsCommand), std::move(encoded)};
 }
 
 void CopySharedUsers(Records& records, Args args) {

@@ -57,22 +57,17 @@ inline constexpr size_t kIndexesMax = 1000;
 // The reply to a user who may not access all keys that an index can cover.
 inline constexpr std::string_view kIndexDeniedError =
     "NOPERM No permissions to access all keys of the index";
-// The caller must hold at least one stripe lock.
-size_t CountIndexes(const keyspace::Records& records);
 
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";
-// Carries the settings of the configuration files, in one of two forms:
-//
-// - `_config-first name value ...` sets and records a cluster's initial settings. It has no effect
-//   once any setting has been changed. The first leader of a new cluster proposes it.
-// - `_config-first <settings>` only calls RecordConfiguredSettings. This is not a command of its
-//   own, because version 0.9 must be able to apply it; that version replies OK and does nothing.
+// `_config-first name value ...` sets and records a cluster's initial settings. It has no effect
+// once any setting has been changed. The first leader of a new cluster proposes it.
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
+// `_config-record <settings>` calls RecordConfiguredSettings.
+inline constexpr std::string_view kRecordConfigCommand = "_config-record";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted);
-// Returns the form of kFirstConfigCommand that only records `configured`.
 std::vector<std::string> MakeRecordConfigCommand(const keyspace::KeyspaceOptions& configured);
 
 // Encodes the settings that differ from the defaults. Decoding skips unknown settings, and returns
@@ -81,8 +76,7 @@ std::string EncodeSettings(const keyspace::KeyspaceOptions& options);
 std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded);
 
 // These write and read the record of the values on which the configuration files last agreed
-// (cluster/membership/cluster_config.h). Data of version 0.9 have no such record, so nodes may
-// differ in it, and no command's result may depend on it.
+// (cluster/membership/cluster_config.h).
 void RecordConfiguredSettings(keyspace::Records& records, const keyspace::KeyspaceOptions& options);
 std::optional<keyspace::KeyspaceOptions> RecordedSettings(const keyspace::Records& records);
 
@@ -100,6 +94,13 @@ Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded,
 // InstallEncodedUsers does. The command has no effect on a shard whose shared state has a later
 // version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
+
+// Encodes the functions, indexes and settings, or returns an empty string if the keyspace has never
+// had settings. The caller must hold at least one stripe lock.
+std::string EncodeDefinitions(keyspace::Keyspace& keyspace);
+// Returns the command that installs `encoded`, a result of EncodeDefinitions, in an unsharded
+// cluster.
+std::vector<std::string> MakeKeepDefinitionsCommand(std::string encoded);
 
 // Applies part of a `_shared-copy` or `_keep-users` command to `records`: only the ACL users and
 // the version. Ignores other commands.

@@ -169,7 +169,7 @@ std::string AllOptionsAsFile() {
     text += basic ? "\n# Basic options\n" : "\n# Advanced options\n";
     std::string_view section;
     for (const OptionSpec& row : Options()) {
-      if (row.Has(kNoEffect) || row.Has(kBasic) != basic) continue;
+      if (row.Has(kNoEffect) || row.Has(kTestOnly) || row.Has(kBasic) != basic) continue;
       if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
       text += "\n";
       AppendComment(fmt::format("{}{}", row.doc, row.Has(kMutable) ? " (live)" : ""), &text);

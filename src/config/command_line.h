@@ -55,8 +55,8 @@ void RemoveRestoreArgs(std::vector<std::string>* args);
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();
 // Returns the text of a configuration file that sets every option to its default, leaving out
-// options that have no effect. The basic options come first. utils/generate_reference.py parses
-// this text.
+// options that have no effect or exist only for tests. The basic options come first.
+// utils/generate_reference.py parses this text.
 std::string AllOptionsAsFile();
 
 }  // namespace kiwi::config

@@ -401,7 +401,8 @@ std::vector<Value> Loader::Values() const {
   for (size_t i = 0; i < Options().size(); ++i) {
     if (Options()[i].Has(kPath)) values[i].text = ResolvePath(WorkingDirectory(), values[i].text);
   }
-  for (const DerivedDefault& derived : DeriveDefaults(values)) {
+  const auto configured = [this](std::string_view name) { return !places_[IndexOf(name)].empty(); };
+  for (const DerivedDefault& derived : DeriveDefaults(values, configured)) {
     const size_t i = IndexOf(derived.option);
     if (places_[i].empty())
       values[i] = ParseValueText(Options()[i], derived.text, /*verbatim=*/true, values[i]).value();

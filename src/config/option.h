@@ -42,7 +42,7 @@ enum class OptionType : uint8_t {
 enum OptionFlag : uint16_t {
   kMutable = 1,  // CONFIG SET may change the option.
   kRedis = 2,    // Redis has the option, so its name is shown without the section.
-  kBasic = 4,    // Most operators need the option, so the reference shows it first.
+  kBasic = 4,    // One of the twenty options that most users need; the reference shows them first.
   // The value is hidden in messages, the process list, SLOWLOG and CONFIG GET. The option
   // automatically gets a companion, NAME-file, which reads the secret from a file.
   kSecret = 8,
@@ -53,6 +53,9 @@ enum OptionFlag : uint16_t {
   // Kiwi allows fewer values than Redis. The error message for any other value quotes the option's
   // help text.
   kRestricted = 256,
+  // The option exists for tests. The reference, --print-config, patterns of CONFIG GET and the
+  // suggestions for mistyped names leave it out. Its exact name works like that of any option.
+  kTestOnly = 512,
 };
 
 inline constexpr int64_t kUnbounded = std::numeric_limits<int64_t>::max();

@@ -1,6 +1,6 @@
 // The options of Redis (up to 8.8) and Valkey (up to 9.1) that Kiwi does not implement. Their
 // values are validated and stored, because existing configuration files and tools set them. Kiwi
-// ignores the tuning options, but refuses any value that asks for behaviour that it lacks.
+// warns that they have no effect, and refuses only values that would endanger data or results.
 // tests/unit/config/redis_options_test.cc checks this list against the options of both servers.
 #include "config/table.h"
 
@@ -8,6 +8,7 @@ namespace kiwi::config {
 namespace {
 
 constexpr std::string_view kNoAof = "There is no AOF.";
+constexpr std::string_view kAdoptedAof = "Used only when a first start adopts an AOF.";
 constexpr std::string_view kFixedRdb = "Kiwi has one way to write and read RDB data.";
 constexpr std::string_view kAlwaysLazy = "Large values are always freed in the background.";
 constexpr std::string_view kNoRedisCluster = "See cluster-enabled.";
@@ -24,74 +25,74 @@ constexpr OptionSpec Integers(std::string_view name, Field field, std::string_vi
 }
 
 constexpr OptionSpec kUnimplemented[] = {
-    // These rows allow only values that match Kiwi's behaviour. The value of replicaof is checked
-    // in FindConflict.
-    Enum("compat.bind-source-addr", {}, "", "|", kMutable | kRestricted,
+    // Other values of these rows would give wrong results, or lose data. The value of replicaof is
+    // checked in FindConflict.
+    Enum("compat.import-mode", {}, "no", "no", kMutable | kRestricted,
+         "Use kiwi-ctl import, which turns import mode on and off by itself."),
+    Enum("compat.locale-collate", {}, "", "|C|POSIX", kMutable | kRestricted,
+         "Strings are compared byte by byte on all nodes; sort by locale in the client."),
+    Words("compat.replicaof", {}, "", 0,
+          "Kiwi replicates by Raft; it is never the replica of a Redis server.", "slaveof"),
+
+    // These options ask for behaviour that Kiwi lacks, but cannot endanger data.
+    Text("compat.bind-source-addr", {}, "", kMutable,
          "The routing table chooses the address of outgoing connections; set it there."),
-    Enum("compat.cluster-allow-pubsubshard-when-down", {}, "yes", "yes", kMutable | kRestricted,
+    Bool("compat.cluster-allow-pubsubshard-when-down", {}, "yes", kMutable,
          "Each shard serves its slots, whatever happens to the others."),
-    Enum("compat.cluster-allow-reads-when-down", {}, "no", "no", kMutable | kRestricted,
+    Bool("compat.cluster-allow-reads-when-down", {}, "no", kMutable,
          "Use raft.read-consistency any to read without a leader."),
-    Int("compat.cluster-announce-bus-port", {}, "0", 0, 0, kMutable | kRestricted,
+    Int("compat.cluster-announce-bus-port", {}, "0", 0, 65535, kMutable,
         "Use raft.announce-raft-port."),
-    Int("compat.cluster-databases", {}, "1", 1, 1, kRestricted,
+    Int("compat.cluster-databases", {}, "1", 0, kUnbounded, 0,
         "A cluster has several databases only with cluster-enabled no; see databases."),
-    Int("compat.cluster-port", {}, "0", 0, 0, kRestricted, "Use raft.port."),
-    Enum("compat.cluster-replica-no-failover", {}, "no", "no", kMutable | kRestricted,
+    Int("compat.cluster-port", {}, "0", 0, 65535, 0, "Use raft.port."),
+    Bool("compat.cluster-replica-no-failover", {}, "no", kMutable,
          "Any voter may lead. Use FAILOVER to move the leadership, and raft.replication-factor to "
          "keep further nodes learners.",
          "cluster-slave-no-failover"),
-    Enum("compat.crash-log-enabled", {}, "yes", "yes", kMutable | kRestricted,
-         "Failed checks are always printed."),
-    Enum("compat.gopher-enabled", {}, "no", "no", kMutable | kRestricted,
-         "Kiwi does not speak Gopher."),
-    Enum("compat.import-mode", {}, "no", "no", kMutable | kRestricted,
-         "Use kiwi-ctl import, which turns import mode on and off by itself."),
-    Enum("compat.key-memory-histograms", {}, "no", "no", kMutable | kRestricted,
+    Bool("compat.crash-log-enabled", {}, "yes", kMutable, "Failed checks are always printed."),
+    Bool("compat.gopher-enabled", {}, "no", kMutable, "Kiwi does not speak Gopher."),
+    Bool("compat.key-memory-histograms", {}, "no", kMutable,
          "INFO has no histograms of keys; use MEMORY USAGE."),
-    Enum("compat.locale-collate", {}, "", "|C|POSIX", kMutable | kRestricted,
-         "Strings are compared byte by byte on all nodes; sort by locale in the client."),
-    Enum("compat.log-format", {}, "legacy", "legacy", kMutable | kRestricted, "Use log.format."),
-    Enum("compat.log-timestamp-format", {}, "legacy", "legacy|iso8601", kMutable | kRestricted,
+    Enum("compat.log-format", {}, "legacy", "legacy|logfmt|json", kMutable, "Use log.format."),
+    Enum("compat.log-timestamp-format", {}, "legacy", "legacy|iso8601|milliseconds", kMutable,
          "Times are logged in ISO 8601; use log.format json for a log that programs read."),
-    Enum("compat.lua-enable-insecure-api", {}, "no", "no", kMutable | kRestricted,
+    Bool("compat.lua-enable-insecure-api", {}, "no", kMutable,
          "Scripts never get getfenv, setfenv or newproxy.", "lua-enable-deprecated-api"),
-    Enum("compat.mptcp", {}, "no", "no", kRestricted, "Sockets use plain TCP."),
-    Enum("compat.oom-score-adj", {}, "no", "no", kMutable | kRestricted,
+    Bool("compat.mptcp", {}, "no", 0, "Sockets use plain TCP."),
+    Enum("compat.oom-score-adj", {}, "no", "no|yes|relative|absolute", kMutable,
          "Kiwi does not change its OOM score; use OOMScoreAdjust of systemd."),
-    Int("compat.rdma-port", {}, "0", 0, 0, kMutable | kRestricted, "Kiwi has no RDMA; use port."),
-    Enum("compat.repl-mptcp", {}, "no", "no", kRestricted, "Sockets use plain TCP."),
-    Enum("compat.replica-announce-ip", {}, "", "|", kMutable | kRestricted,
+    Int("compat.rdma-port", {}, "0", 0, 65535, kMutable, "Kiwi has no RDMA; use port."),
+    Bool("compat.repl-mptcp", {}, "no", 0, "Sockets use plain TCP."),
+    Text("compat.replica-announce-ip", {}, "", kMutable,
          "Use cluster-announce-ip, which also serves Sentinel clients.", "slave-announce-ip"),
-    Int("compat.replica-announce-port", {}, "0", 0, 0, kMutable | kRestricted,
+    Int("compat.replica-announce-port", {}, "0", 0, 65535, kMutable,
         "Use cluster-announce-port, which also serves Sentinel clients.", "slave-announce-port"),
-    Enum("compat.replica-announced", {}, "yes", "yes", kMutable | kRestricted,
+    Bool("compat.replica-announced", {}, "yes", kMutable,
          "Clients learn of every member. Use RAFT.NODE to remove one."),
-    Enum("compat.replica-ignore-disk-write-errors", {}, "no", "no", kMutable | kRestricted,
+    Bool("compat.replica-ignore-disk-write-errors", {}, "no", kMutable,
          "A follower never acknowledges a write that it could not log."),
-    Int("compat.replica-priority", {}, "100", 1, kIntMax, kMutable | kRestricted,
+    Int("compat.replica-priority", {}, "100", 0, kUnbounded, kMutable,
         "Any voter may lead. Use FAILOVER to move the leadership, and raft.replication-factor to "
         "keep further nodes learners.",
         "slave-priority"),
-    Enum("compat.replica-read-only", {}, "yes", "yes", kMutable | kRestricted,
+    Bool("compat.replica-read-only", {}, "yes", kMutable,
          "All nodes have the same data. Any node forwards writes to the leader, unless it has "
          "network.read-only yes.",
          "slave-read-only"),
-    Words("compat.replicaof", {}, "", 0,
-          "Kiwi replicates by Raft; it is never the replica of a Redis server.", "slaveof"),
-    Int("compat.slowlog-entry-max-argc", {}, "32", 32, 32, kMutable | kRestricted,
+    Int("compat.slowlog-entry-max-argc", {}, "32", 0, kUnbounded, kMutable,
         "The slow log keeps 32 arguments; use MONITOR to see whole commands."),
-    Int("compat.slowlog-entry-max-string-len", {}, "128", 128, 128, kMutable | kRestricted,
+    Int("compat.slowlog-entry-max-string-len", {}, "128", 0, kUnbounded, kMutable,
         "The slow log keeps 128 bytes of an argument; use MONITOR to see whole commands."),
-    Int("compat.socket-mark-id", {}, "0", 0, 0, kRestricted,
+    Int("compat.socket-mark-id", {}, "0", 0, kUnbounded, 0,
         "Sockets are not marked; match the server's user or cgroup in the firewall."),
-    Enum("compat.syslog-enabled", {}, "no", "no", kRestricted,
+    Bool("compat.syslog-enabled", {}, "no", 0,
          "Use logfile, or let systemd or the container runtime collect the standard error."),
 
     // In Redis, these options control safety or strictness. In Kiwi the behaviour is fixed, as each
     // option's help text describes.
     Bytes("compat.aof-load-corrupt-tail-max-size", {}, "0", 0, kUnbounded, kMutable, kNoAof),
-    Bool("compat.aof-load-truncated", {}, "yes", kMutable, kNoAof),
+    Bool("compat.aof-load-truncated", {}, "yes", kMutable, kAdoptedAof),
     Enum("compat.appendfsync", {}, "everysec", "everysec|always|no", kMutable,
          "raft.fsync decides when a write is synced, and must be at least as strict."),
     Bool("compat.appendonly", {}, "no", kMutable, "Every write is logged, whatever this says."),
@@ -141,8 +142,8 @@ constexpr OptionSpec kUnimplemented[] = {
     Bool("compat.aof-timestamp-enabled", {}, "no", kMutable, kNoAof),
     Bool("compat.aof-use-rdb-preamble", {}, "yes", kMutable, kNoAof),
     Text("compat.aof_rewrite_cpulist", {}, "", 0, "Threads are not pinned.", "aof-rewrite-cpulist"),
-    Text("compat.appenddirname", {}, "appendonlydir", 0, kNoAof),
-    Text("compat.appendfilename", {}, "appendonly.aof", 0, kNoAof),
+    Text("compat.appenddirname", {}, "appendonlydir", 0, kAdoptedAof),
+    Text("compat.appendfilename", {}, "appendonly.aof", 0, kAdoptedAof),
     Int("compat.array-slice-size", {}, "4096", 0, kUnbounded, kMutable, "Kiwi has no arrays."),
     Int("compat.array-sparse-kmax", {}, "10", 0, kUnbounded, kMutable, "Kiwi has no arrays."),
     Int("compat.array-sparse-kmin", {}, "5", 0, kUnbounded, kMutable, "Kiwi has no arrays."),
@@ -189,7 +190,7 @@ constexpr OptionSpec kUnimplemented[] = {
     Bool("compat.io-threads-always-active", {}, "no", kMutable, kOwnThreads),
     Bool("compat.io-threads-do-reads", {}, "no", 0, "See runtime.network-threads-max."),
     Bool("compat.jemalloc-bg-thread", {}, "yes", kMutable, "jemalloc keeps its own settings."),
-    Int("compat.key-load-delay", {}, "0", -kIntMax - 1, kIntMax, kMutable,
+    Int("compat.key-load-delay", {}, "0", -kIntMax - 1, kIntMax, kMutable | kTestOnly,
         "Loading is not slowed down for tests."),
     Bool("compat.lazyexpire-nested-arbitrary-keys", {}, "yes", kMutable, kForRedisTests),
     Bool("compat.lazyfree-lazy-eviction", {}, "no", kMutable, kAlwaysLazy),

@@ -326,38 +326,6 @@ std::string DefaultFromField(const OptionSpec& row) {
 
 // --- names ---
 
-// Splits an option's name at dots and dashes.
-std::vector<std::string> WordsOfName(std::string_view name) {
-  std::vector<std::string> words(1);
-  for (const char c : AsciiLower(name)) {
-    if (c == '.' || c == '-') {
-      words.emplace_back();
-    } else {
-      words.back() += c;
-    }
-  }
-  return words;
-}
-
-// Returns the only option whose full name differs from `name` in one inner word, or null. This
-// finds a setting that the user knows by another term: raft.snapshot-percent leads to
-// raft.checkpoint-percent.
-const OptionSpec* OptionWithAnotherWord(std::string_view name) {
-  const std::vector<std::string> wanted = WordsOfName(name);
-  std::vector<const OptionSpec*> found;
-  for (const OptionSpec& row : Options()) {
-    const std::vector<std::string> words = WordsOfName(row.full_name);
-    if (words.size() != wanted.size() || words.front() != wanted.front() ||
-        words.back() != wanted.back()) {
-      continue;
-    }
-    size_t different = 0;
-    for (size_t i = 0; i < words.size(); ++i) different += words[i] != wanted[i] ? 1 : 0;
-    if (different == 1) found.push_back(&row);
-  }
-  return found.size() == 1 ? found.front() : nullptr;
-}
-
 bool HasName(const OptionSpec& row, std::string_view name) {
   return row.name == name || (!row.alias.empty() && row.alias == name);
 }
@@ -475,26 +443,21 @@ bool IsSection(std::string_view section) {
 std::string NearestOption(std::string_view name) {
   Nearest nearest(name);
   for (const OptionSpec& row : Options()) {
+    if (row.Has(kTestOnly)) continue;
     const std::string_view shown = row.shown_name();
     nearest.Offer(shown, shown);
     nearest.Offer(row.name, shown);
     if (!row.alias.empty()) nearest.Offer(row.alias, row.alias);
   }
-  std::string typo = nearest.Take();
-  if (!typo.empty()) return typo;
-  const OptionSpec* const renamed = OptionWithAnotherWord(name);
-  return renamed != nullptr ? std::string(renamed->shown_name()) : "";
+  return nearest.Take();
 }
 
 std::string NearestOption(std::string_view section, std::string_view name) {
   Nearest nearest(name);
   for (const OptionSpec& row : Options()) {
-    if (row.section == section) nearest.Offer(row.name, row.name);
+    if (row.section == section && !row.Has(kTestOnly)) nearest.Offer(row.name, row.name);
   }
-  std::string typo = nearest.Take();
-  if (!typo.empty()) return typo;
-  const OptionSpec* const renamed = OptionWithAnotherWord(fmt::format("{}.{}", section, name));
-  return renamed != nullptr && renamed->section == section ? std::string(renamed->name) : "";
+  return nearest.Take();
 }
 
 std::string NearestSection(std::string_view section) {
@@ -590,8 +553,8 @@ std::vector<Conflict> FindConflicts(std::span<const Value> values) {
   return conflicts;
 }
 
-std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values) {
-  return g_features.derive_defaults(values);
+std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values, IsConfigured configured) {
+  return g_features.derive_defaults(values, configured);
 }
 
 void SetFeatureOptions(FeatureOptions features) { g_features = features; }

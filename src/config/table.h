@@ -15,6 +15,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "config/option.h"
 
@@ -43,6 +44,9 @@ class TableBuilder {
   std::deque<std::string> texts_;
 };
 
+// Returns true if a file, the environment or the command line sets the option.
+using IsConfigured = FunctionRef<bool(std::string_view option)>;
+
 // Replaces the table's default of an option that no source sets. `text` must be a valid value.
 struct DerivedDefault {
   std::string_view option;
@@ -56,7 +60,8 @@ struct FeatureOptions {
   // Checks the rules that span several options, and returns the violations.
   std::vector<Conflict> (*find_conflicts)(std::span<const Value> values) = nullptr;
   // Returns the defaults that depend on the values of other options.
-  std::vector<DerivedDefault> (*derive_defaults)(std::span<const Value> values) = nullptr;
+  std::vector<DerivedDefault> (*derive_defaults)(std::span<const Value> values,
+                                                 IsConfigured configured) = nullptr;
 };
 // Call this before any other function in this file.
 void SetFeatureOptions(FeatureOptions features);
@@ -78,6 +83,7 @@ std::optional<size_t> FindOption(std::string_view section, std::string_view name
 bool IsSection(std::string_view section);
 
 // These functions return the most similar known name, or an empty string if none is close.
+// They never suggest a kTestOnly option.
 std::string NearestOption(std::string_view name);
 std::string NearestOption(std::string_view section, std::string_view name);
 std::string NearestSection(std::string_view section);
@@ -102,7 +108,7 @@ T ReadValues(RowsOf<T> rows_of, std::span<const Value> values) {
   StoreValues(rows_of(options), values);
   return options;
 }
-std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values);
+std::vector<DerivedDefault> DeriveDefaults(std::span<const Value> values, IsConfigured configured);
 // Returns the conflicts between the values.
 std::vector<Conflict> FindConflicts(std::span<const Value> values);
 

@@ -15,7 +15,6 @@
 #include <map>
 #include <nlohmann/json.hpp>
 #include <optional>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -24,7 +23,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
-#include "base/thread.h"
+#include "base/runtime/runtime.h"
 #include "ctl/backup.h"
 #include "ctl/output.h"
 #include "ctl/shards/topology.h"
@@ -203,7 +202,8 @@ class ArchiveMarker {
 
   Mutex mu_;
   Mark mark_ KIWI_GUARDED_BY(mu_);  // `nodes` is empty if no mark is pending.
-  ServiceThread thread_;            // Declared last, because the thread uses the other fields.
+  runtime::Service thread_{
+      "kiwi-mark"};  // Declared last, because the thread uses the other fields.
 };
 
 constexpr int64_t kMarkTimeoutMs = 2000;
@@ -211,7 +211,7 @@ constexpr int64_t kMarkTimeoutMs = 2000;
 constexpr int64_t kMarkRepeatNs = 10'000'000'000;
 
 Status ArchiveMarker::Start() {
-  return thread_.StartLoop("kiwi-mark", [this] { Run(); });
+  return thread_.StartLoop([this] { Run(); });
 }
 
 void ArchiveMarker::Set(Mark mark) {
@@ -222,7 +222,7 @@ void ArchiveMarker::Set(Mark mark) {
 
 void ArchiveMarker::Run() {
   for (bool running = true; running;) {
-    running = thread_.Sleep(ServiceThread::kUntilWoken);
+    running = thread_.Sleep(runtime::Service::kNever);
     Mark mark;
     {
       MutexLock lock(mu_);
@@ -518,7 +518,7 @@ class ClusterArchiver {
     begun_ = true;
     if (options_.once) return AwaitAll();
     for (;;) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(kSurveyMs));
+      runtime::Pause(kSurveyMs * 1ms);
       // Survey first, because the error of a shard that has been removed does not count.
       const Status surveyed = Survey();
       if (surveyed.code() != StatusCode::kNetwork) KIWI_RETURN_IF_ERROR(surveyed);
@@ -549,7 +549,7 @@ class ClusterArchiver {
 
   // Waits until the cluster answers, and starts the first threads.
   Status Begin() {
-    for (;; std::this_thread::sleep_for(std::chrono::milliseconds(options_.poll_ms))) {
+    for (;; runtime::Pause(options_.poll_ms * 1ms)) {
       const Result<Topology> topology =
           options_.local ? Topology() : ReadTopology(options_.cluster, clock_);
       if (topology.ok() && topology->sharded()) return Follow(*topology);

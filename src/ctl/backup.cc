@@ -19,7 +19,6 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <sstream>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -29,6 +28,7 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "cluster/shards/core/generation.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
@@ -315,7 +315,7 @@ class FolderFetcher {
   Status Run() {
     constexpr int kRoundsMax = 8;
     for (int round = 0; round < kRoundsMax; ++round) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(100 * round));
+      runtime::Pause(round * 100ms);
       KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
       if (!topology.sharded()) return {StatusCode::kUnavailable, "the node reports no shards"};
       KIWI_RETURN_IF_ERROR(FetchAll(topology));

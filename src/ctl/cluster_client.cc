@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <chrono>
 #include <future>
-#include <thread>
 #include <utility>
 
 #include "base/process.h"
@@ -69,8 +68,6 @@ std::vector<std::string> MaskPasswords(std::vector<std::string> args) {
 
 namespace {
 
-constexpr int64_t kBackoffMinMs = 50;
-constexpr int64_t kBackoffMaxMs = 1000;
 constexpr int64_t kAskMs = 2000;
 // Once the backoff has grown this long, after most of a second, the reason for retrying is printed.
 constexpr int64_t kExplainAtBackoffMs = 800;
@@ -101,6 +98,8 @@ Result<MemberConnection> ConnectForStatus(const Member& node, const client::Conn
   KIWI_ASSIGN_OR_RETURN(MemberConnection connection, ConnectToMember(node, connect, timeout_ms));
   if (connection.proof.list) return connection;
   KIWI_ASSIGN_OR_RETURN(connection.proof, connection.client->Command({"RAFT.STATUS"}));
+  if (connection.proof.error_code() == "NOAUTH")
+    connection.proof.text += " Pass --password-file, or set KIWI_CTL_PASSWORD.";
   if (connection.proof.error) return RefusalBy(node.address, connection.proof);
   return connection;
 }
@@ -190,12 +189,12 @@ bool ClusterClient::BackOff(int64_t deadline_ns, ::kiwi::Status* why) {
   }
   if (why->code() == StatusCode::kInvalidArgument || left_ms == 0) return false;
   previous_error_ = *why;
-  backoff_ms_ = std::clamp(2 * backoff_ms_, kBackoffMinMs, kBackoffMaxMs);
-  if (backoff_ms_ >= kExplainAtBackoffMs && !std::exchange(explained_, true)) {
+  const int64_t pause_ms = backoff_.NextMs();
+  if (pause_ms >= kExplainAtBackoffMs && !std::exchange(explained_, true)) {
     PrintNote(fmt::format("{}; trying again for {} s (--timeout)", why->message(),
                           (left_ms + 999) / 1000));
   }
-  std::this_thread::sleep_for(std::chrono::milliseconds(std::min(backoff_ms_, left_ms)));
+  runtime::Pause(std::min(pause_ms, left_ms) * 1ms);
   return true;
 }
 

@@ -8,6 +8,7 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "net/client/client.h"
 #include "net/tls/context.h"
@@ -121,7 +122,7 @@ class ClusterClient {
   Clock* const clock_;
   std::string cluster_id_;           // Empty before Pin.
   std::optional<Address> answered_;  // The node that last replied to SendToAny.
-  int64_t backoff_ms_ = 0;
+  runtime::Backoff backoff_{50ms, 1s};
   bool explained_ = false;
   ::kiwi::Status previous_error_;
 };

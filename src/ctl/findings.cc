@@ -14,25 +14,6 @@ namespace {
 using client::Value;
 using health::Severity;
 
-// Version 0.9 has no conditions, but a rolling upgrade needs to know when its nodes serve.
-std::vector<Finding> ConditionsOfOldNode(const Value& status) {
-  std::vector<Finding> found;
-  const auto add = [&found](const char* name, Severity severity, const std::string& message) {
-    if (!message.empty()) found.push_back({name, severity, message, "see the node's log"});
-  };
-  add("fault", Severity::kUnavailable, status["write_fault"].text);
-  add("no-quorum", Severity::kUnavailable,
-      health::If(status["leader_id"].text == "0", "no leader is known"));
-  add("storage", Severity::kDegraded, status["storage_error"].text);
-  for (const Value& member : status["members"].items) {
-    add("member-down", Severity::kDegraded,
-        health::If(!IsReachable(member),
-                   "node " + member["id"].text + " is down, or cut off from this node"));
-  }
-  add("warning", Severity::kWarning, status["warnings"].text);
-  return found;
-}
-
 Severity SeverityNamed(const std::string& name) {
   for (const Severity severity : {Severity::kWarning, Severity::kUnavailable}) {
     if (name == NameOf(severity)) return severity;
@@ -74,7 +55,6 @@ bool HasFallenSilent(const Value& member) {
 }
 
 std::vector<Finding> ConditionsOf(const Value& status) {
-  if (!status["conditions"].list) return ConditionsOfOldNode(status);
   std::vector<Finding> found;
   for (const Value& each : status["conditions"].items) {
     found.push_back({each["name"].text, SeverityNamed(each["severity"].text), each["message"].text,

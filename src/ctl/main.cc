@@ -586,6 +586,8 @@ class CommandLine {
     connection_.connect.tls_advice =
         tls_ ? "leave out --tls and rediss://, or name the node's TLS port"
              : "pass --tls, and --cacert, --cert and --key if the node needs them";
+    import_.source_connect.ca_advice = "pass the source's CA with --source-cacert";
+    connection_.connect.ca_advice = "pass the node's CA with --cacert";
     if (source_tls_flags_.given() && !source_tls) {
       return {StatusCode::kInvalidArgument, "the --source- flags need a rediss:// source"};
     }

@@ -16,6 +16,7 @@
 #include <utility>
 
 #include "backup/cluster_archive.h"
+#include "backup/redis_commands.h"
 #include "backup/target.h"
 #include "base/glob.h"
 #include "base/hash.h"
@@ -231,7 +232,8 @@ class KeyRestorer {
     } else if (resp::ErrorCode(error) == "BUSYKEY") {
       ++appeared_;
     } else {
-      NoteFailure(ctl::KeyName(request.db, DecodeCommands(request.bytes).front()[1]), error);
+      NoteFailure(ctl::KeyName(request.db, backup::DecodeCommands(request.bytes).front()[1]),
+                  error);
     }
     return {};
   }

@@ -8,11 +8,11 @@
 #include <future>
 #include <map>
 #include <nlohmann/json.hpp>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/log.h"
+#include "base/runtime/runtime.h"
 #include "base/trace.h"
 #include "ctl/findings.h"
 #include "ctl/member.h"
@@ -515,7 +515,7 @@ int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<
   const int64_t began_ms = clock->MonotonicNs() / 1'000'000;
   int64_t next_note_ms = 1000;
   std::map<std::string, int64_t> commits;
-  for (;; std::this_thread::sleep_for(kPause)) {
+  for (;; runtime::Pause(kPause)) {
     Result<Survey> survey = TakeSurvey(options, local, clock);
     if (survey.status().code() == StatusCode::kInvalidArgument) return Conclude(survey, clock);
     const std::string reason =

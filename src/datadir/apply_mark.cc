@@ -27,14 +27,12 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
   const auto get = [&body](auto*... fields) { return (GetFixed(&*body, fields) && ...); };
   if (!body.ok() ||
       !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.poison_skip_index,
-           &mark.poison_skip_term, &mark.failures, &flags, &name) ||
+           &mark.poison_skip_term, &mark.failures, &flags, &name, &mark.kills, &mark.bound.index,
+           &mark.bound.record) ||
       owner != disk_id) {
     return {};
   }
   mark.stuck = (flags & kMarkStuck) != 0;
-  // A mark of version 0.9 ends here.
-  if (!get(&mark.kills, &mark.bound.index, &mark.bound.record))
-    mark.bound = (flags & kMarkProof) != 0 ? mark.position : raft::kNoBound;
   stored.replaying = (flags & kMarkReplaying) != 0;
   stored.command.assign(name.begin(), std::ranges::find(name, '\0'));
   return stored;

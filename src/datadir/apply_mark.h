@@ -18,7 +18,7 @@ inline constexpr char kApplyMarkFileName[] = "apply-mark";
 // The mark file is smaller than a sector and is overwritten in place, so a mark can be written on a
 // full disk.
 inline constexpr SmallFileFormat kApplyMarkFormat = {.name = "apply mark", .magic = "KIWI-MRK"};
-enum ApplyMarkFlag : uint8_t { kMarkStuck = 1, kMarkProof = 2, kMarkReplaying = 4 };
+enum ApplyMarkFlag : uint8_t { kMarkStuck = 1, kMarkReplaying = 2 };
 using MarkedCommandName = std::array<char, 48>;
 
 struct StoredMark {

@@ -116,9 +116,11 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const DataPlace place = PlaceOf(options);
   const Result<Identity> stored =
       persistent_ ? ReadIdentity(dir_, keys_) : ReadProcessIdentity(dir_, keys_);
-  // kConfig means that the encryption key is missing. Fail without modifying the identity file, so
-  // that the node can read it once the key is provided.
-  if (stored.status().code() == StatusCode::kConfig) return stored.status();
+  // The file is intact if it only needs an encryption key or another build, so do not replace it.
+  if (const StatusCode code = stored.status().code();
+      code == StatusCode::kConfig || code == StatusCode::kSerialization) {
+    return stored.status();
+  }
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
     return persistent_ ? ClearForToken(place, identity_) : Status();
@@ -479,7 +481,6 @@ Status DataDir::BeginGeneration() {
   const identity::JoinToken& token = identity_.token.value();
   identity_.first_commit = 0;
   if (!identity_.donates() && token.commands.empty()) return {};
-  // The level decides whether a copy of the shared state installs its search indexes.
   const std::vector<raft::Entry> first = {
       {.term = initial_.hard_state.term + 1,
        .index = log_->LastIndex() + 1,

@@ -18,7 +18,9 @@ namespace {
 
 using Phase = DataLabel::Phase;
 
-constexpr SmallFileFormat kLabelFormat{.name = "data label", .magic = "KIWI-DATA"};
+// The label's version stands for the whole directory, including the meaning of its log.
+constexpr SmallFileFormat kLabelFormat{
+    .name = "data label", .magic = "KIWI-DATA", .version = 2, .migration = kDataDirMigration};
 
 Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
@@ -116,6 +118,9 @@ Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
 }  // namespace
 
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir) {
+  // Taking the lock writes a file, so check the format first. Other errors are left to ClaimData.
+  if (const Status label = ReadDataLabel(dir).status(); label.code() == StatusCode::kSerialization)
+    return label;
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
   return storage::DirectoryLock::Take(dir);
 }

@@ -22,7 +22,8 @@ namespace kiwi::datadir {
 
 namespace {
 
-constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID"};
+constexpr SmallFileFormat kIdentityFormat{
+    .name = "identity", .magic = "KIWI-ID", .version = 2, .migration = kDataDirMigration};
 
 using Commands = decltype(identity::JoinToken::commands);
 

@@ -40,7 +40,6 @@ raft::OpenLogOptions LogOptionsOf(const DataDirOptions& options) {
   log.backend.write_buffer_bytes = std::min<uint64_t>(options.log_buffer_bytes, reserve_bytes);
   log.backend.block_cache_bytes = 1 << 20;  // Entries are read only once, at startup.
   log.backend.max_open_files = options.max_open_files;
-  log.backend.background_threads = options.background_threads;
   log.backend.fault_fs = options.fault_fs;
   log.cache_bytes = options.log_cache_bytes;
   log.scratch_dir = options.dir;
@@ -65,7 +64,6 @@ StateOptions StateOptionsOf(const DataDirOptions& options, uint64_t disk_id) {
   backend.block_cache_bytes = kStateCacheBytes;
   // Use half the limit, because a state directory sometimes holds two checkpoints.
   backend.max_open_files = options.max_open_files / 2;
-  backend.background_threads = options.background_threads;
   return state;
 }
 
@@ -95,26 +93,21 @@ config::Rows DataDirRows(DataDirOptions& o) {
       Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded, 0,
             "Memory for the newest entries of the log. With storage.backend memory, a member that "
             "was absent needs a snapshot if it has missed more than this."),
-      Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, 0,
+      Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, kTestOnly,
             "Memory that the log engines rocksdb and leveldb use to buffer writes."),
       Bytes("storage.scrub-bytes-per-second", &o.scrub.bytes_per_second, kFromField, 0, kUnbounded,
             0,
             "Rate at which the log and the checkpoint are read in the background to find damage; "
             "0: never."),
-      Int("storage.scrub-interval-ms", &o.scrub.interval_ms, kFromField, 100, 2592000000, 0,
+      Int("storage.scrub-interval-ms", &o.scrub.interval_ms, kFromField, 100, 2592000000, kTestOnly,
           "Milliseconds between the end of one scrub pass and the start of the next."),
-      Int("storage.max-open-files", &o.max_open_files, kFromField, 16, 1048576, 0,
-          "Maximum number of files that the log engines rocksdb and leveldb keep open. Reduced if "
-          "'ulimit -n' is low."),
-      Int("storage.background-threads", &o.background_threads, kFromField, 1, 64, 0,
-          "Number of threads of the log engine rocksdb for flushing and compaction."),
   };
 }
 
 config::Rows KeySourceRows(storage::KeySource& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Text("storage.encryption-key-file", &o.file, "", kBasic | kReread,
+      Text("storage.encryption-key-file", &o.file, "", kReread,
            "File with the master keys that encrypt the log, checkpoints and backups, one per line "
            "(see kiwi-ctl key create). The first key encrypts new data, and any of them can "
            "decrypt. A line with the word none stands for unencrypted data. Run kiwi-ctl "

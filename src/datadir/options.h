@@ -44,8 +44,7 @@ struct DataDirOptions {
   uint64_t log_cache_bytes = 4 << 20;  // The cache of the newest entries.
   ScrubOptions scrub;
   std::shared_ptr<storage::Keyring> keys = storage::Keyring::Plain();
-  int max_open_files = 256;
-  int background_threads = 2;
+  int max_open_files = 256;  // Per storage backend. The server lowers it if `ulimit -n` is low.
   // The id of the machine's current boot. If empty, it is read from the operating system.
   std::string boot_id;
   storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the DataDir.

@@ -15,7 +15,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-constexpr milliseconds kLookInterval{100};
+constexpr milliseconds kLookInterval{250};
 constexpr milliseconds kSummaryInterval{5000};
 // Replaces kSummaryInterval while the log is idle.
 constexpr milliseconds kIdleSummaryInterval{1000};
@@ -61,7 +61,7 @@ Scrubber::Scrubber(const ScrubOptions& options, Parts parts, LogSummary summary)
 Status Scrubber::Start(std::function<void()> restart) {
   restart_ = std::move(restart);
   summary_time_ = Time::now();
-  return thread_.StartLoop("kiwi-scrub", [this] { Run(); });
+  return thread_.StartLoop([this] { Run(); });
 }
 
 void Scrubber::Run() {

@@ -13,8 +13,8 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "datadir/log_summary.h"
 #include "datadir/options.h"
 #include "datadir/snapshot_keeper.h"
@@ -101,7 +101,7 @@ class Scrubber {
   bool checkpoint_damaged_ = false;
   int failed_heals_ = 0;
 
-  ServiceThread thread_;  // Declared last, because it uses the other fields.
+  runtime::Service thread_{"kiwi-scrub"};  // Declared last, because it uses the other fields.
 };
 
 }  // namespace kiwi::datadir

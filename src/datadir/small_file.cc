@@ -60,8 +60,9 @@ Result<std::string_view> SmallFileFormat::Unwrap(std::string_view bytes) const {
   uint8_t found = 0;
   if (!GetFixed(&bytes, &found)) return Damaged();
   if (found == version) return bytes;
-  return Status(StatusCode::kSerialization,
-                fmt::format("{} of format {}; this build reads {}", name, found, version));
+  std::string why = fmt::format("{} of format {}; this build reads {}", name, found, version);
+  if (found < version && !migration.empty()) why += fmt::format(". {}", migration);
+  return Status(StatusCode::kSerialization, std::move(why));
 }
 
 Result<Contents> ReadSmallFile(const std::string& path) {

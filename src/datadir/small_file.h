@@ -35,6 +35,8 @@ struct SmallFileFormat {
   std::string_view name;  // Names the file in error messages.
   std::string_view magic;
   uint8_t version = 1;
+  // The steps that move the data of an older format version, for the error message.
+  std::string_view migration = {};
 
   std::string Wrap(std::string_view body) const;
   // Returns the body, which points into `bytes`. Returns kCorruption if the bytes are damaged, and

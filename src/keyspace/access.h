@@ -66,6 +66,7 @@ class Access {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));
   }
+  bool used() const { return uses() != 0; }
   // Returns the idle time, in an arbitrary unit, divided by a weight that grows with the use count.
   uint64_t WeightedIdle(uint32_t now_s) const {
     const uint64_t weight = uses() == 0 ? 1 : 2 + 2 * static_cast<uint64_t>(uses());

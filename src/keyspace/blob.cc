@@ -98,7 +98,7 @@ void Blob::WillChange(size_t offset, size_t size) {
   for (size_t piece = offset / kPieceBytes; piece <= last; ++piece) PieceChanging(piece);
 }
 
-size_t Blob::memory_bytes() const { return AllocationSize(sizeof(Blob)) + capacity_; }
+size_t Blob::memory_bytes() const { return AllocationSize(sizeof(Blob)) + FootprintOf(capacity_); }
 
 std::unique_ptr<PieceImage> Blob::Freeze(size_t piece) const {
   return std::make_unique<BytesImage>(bytes().substr(piece * kPieceBytes, kPieceBytes));

@@ -97,10 +97,12 @@ class ChangeListener {
   // Any key of `db` may have changed, as by a flush, a swap or a snapshot. All stripes are held.
   virtual void OnDatabaseChanged(int db) = 0;
   // Called when the entry being applied publishes a Pub/Sub message. Each node delivers the message
-  // to its own subscribers, but only after the earlier messages that `barrier` identifies (see
-  // PubsubView::Barrier).
-  virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
-                           std::string_view /*message*/, uint64_t /*barrier*/) {}
+  // to its own subscribers. With `counts`, returns the number of receivers if the client is this
+  // node's. That number differs between nodes, so it must not affect the state.
+  virtual uint64_t OnPublished(bool /*sharded*/, std::string_view /*channel*/,
+                               std::string_view /*message*/, bool /*counts*/) {
+    return 0;
+  }
   // All changes of a log entry or snapshot have been reported. No stripe is held.
   virtual void OnEntryApplied() {}
 };

@@ -18,6 +18,8 @@
 #include "base/mutex.h"
 #include "base/process.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
+#include "base/thread.h"
 #include "keyspace/body.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
@@ -253,7 +255,7 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
 void CheckpointWriter::ShrinkQueue() {
   while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
     if (!write_mu_.TryLock()) {
-      std::this_thread::sleep_for(kQueuePollInterval);
+      runtime::Pause(kQueuePollInterval);
       continue;
     }
     const bool written = out_ != nullptr && WritePortion().ok();
@@ -506,7 +508,7 @@ Status CheckpointWriter::KeepPace() {
       MutexLock lock(write_mu_);
       KIWI_RETURN_IF_ERROR(WritePortion());
     } else if (pause.count() > 0) {
-      std::this_thread::sleep_for(std::min<std::chrono::nanoseconds>(pause, kPauseMax));
+      runtime::Pause(std::min<std::chrono::nanoseconds>(pause, kPauseMax));
     } else {
       return {};
     }
@@ -551,9 +553,7 @@ void FreeAllKeys(Keyspace::Impl& keyspace) {
 
 // One thread for each core. A second one helps even on a single core, because it runs while the
 // first waits for the disk. The upper limit is there because all threads share one allocator arena.
-int LoadThreads() {
-  return static_cast<int>(std::clamp(std::thread::hardware_concurrency(), 2U, 16U));
-}
+int LoadThreads() { return static_cast<int>(std::clamp(CoreCount(), 2U, 16U)); }
 
 struct Checkpointer::Impl {
   Impl(Keyspace* k, storage::Files* f, const CheckpointOptions& o)

@@ -62,7 +62,7 @@ bool Db::IsLiveExpiring(const Object& object) const {
 
 const Object* Db::Find(std::string_view key) const {
   const Object* const object = Look(key);
-  if (object != nullptr && access_.notes_access) NoteAccess(*object);
+  if (object != nullptr && access_.notes_access) NoteAccess(key, *object);
   return object;
 }
 
@@ -77,11 +77,18 @@ const Object* Db::Look(std::string_view key) const {
   return object;
 }
 
-void Db::NoteAccess(const Object& object) const {
+void Db::NoteAccess(std::string_view key, const Object& object) const {
   const uint32_t now_s = std::max(static_cast<uint32_t>(access_.now_ms / 1000), access_.access_s);
   const KeyspaceOptions& options = keyspace_.options();
   // With these policies, only writes count as accesses, and Edit::RaiseChange records them.
   if (IgnoresReads(options.eviction_policy())) return;
+  // Only this node sees a client's read. Under lrfu, a key's first use counts most.
+  if (FirstReads& reads = keyspace_.impl().first_reads;
+      reads.collects() && access_.lookups != nullptr) {
+    if ((CountsUses(options.eviction_policy()) && !object.access().used()) ||
+        reads.BeginsPeriod(object.access(), now_s, access_.HashOf(key, options.hash_seed)))
+      reads.Add(index_, key);
+  }
   if (CountsUses(options.eviction_policy())) return object.NoteAccess(object.access().Used(now_s));
   if (!CountsAccesses(options.eviction_policy()))
     return object.NoteAccess(object.access().At(now_s));

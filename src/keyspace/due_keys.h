@@ -11,6 +11,7 @@
 // its log entry advances the replicated clock past the field's expiry.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <string>
@@ -35,14 +36,15 @@ class DueKeys {
   };
 
   // `running` is the replicated clock, extrapolated between entries. It must outlive this object.
-  explicit DueKeys(Clock* running) : running_(running) {}
+  // The time is at least `floor_ms`, which other nodes may already have applied.
+  explicit DueKeys(Clock* running, int64_t floor_ms = 0) : running_(running), floor_ms_(floor_ms) {}
   DueKeys(const DueKeys&) = delete;
   DueKeys& operator=(const DueKeys&) = delete;
 
   // Returns the current time. The clock is read only once, on first use, so a read that meets no
   // expiring key does not pay for it.
   int64_t now_ms() {
-    if (now_ms_ < 0) now_ms_ = running_->WallMs();
+    if (now_ms_ < 0) now_ms_ = std::max(running_->WallMs(), floor_ms_);
     return now_ms_;
   }
   // Records the object's key if it has expired by now_ms(). A read must call this for every object
@@ -62,6 +64,7 @@ class DueKeys {
 
  private:
   Clock* const running_;
+  const int64_t floor_ms_;
   int64_t now_ms_ = -1;
   int64_t overdue_ms_ = -1;
   size_t bytes_ = 0;

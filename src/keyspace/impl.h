@@ -14,6 +14,7 @@
 
 #include "keyspace/change.h"
 #include "keyspace/db_stripe.h"
+#include "keyspace/first_reads.h"
 #include "keyspace/import_mode.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/lazy_free.h"
@@ -127,6 +128,7 @@ struct Keyspace::Impl {
   std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};
   LazyFree lazy_free;
+  FirstReads first_reads;
   std::array<StripeState, kStripeCount> stripes;
   WriteChecksum checksum;
 

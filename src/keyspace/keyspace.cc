@@ -187,9 +187,11 @@ void Keyspace::FollowCommands(bool on) { impl_->commands_followed.store(on); }
 void Keyspace::TellRecordApplied() {
   if (impl_->listener != nullptr) impl_->listener->OnRecordApplied();
 }
-void Keyspace::TellPublished(bool sharded, std::string_view channel, std::string_view message,
-                             uint64_t barrier) {
-  if (impl_->listener != nullptr) impl_->listener->OnPublished(sharded, channel, message, barrier);
+uint64_t Keyspace::TellPublished(bool sharded, std::string_view channel, std::string_view message,
+                                 bool counts) {
+  return impl_->listener == nullptr
+             ? 0
+             : impl_->listener->OnPublished(sharded, channel, message, counts);
 }
 void Keyspace::TellEntryApplied() {
   if (impl_->listener != nullptr) impl_->listener->OnEntryApplied();
@@ -314,6 +316,8 @@ uint64_t Keyspace::memory_bytes() const {
 
 uint64_t Keyspace::charged_bytes() const { return memory_bytes() + impl_->index_bytes; }
 void Keyspace::set_index_bytes(uint64_t bytes) { impl_->index_bytes = bytes; }
+
+FirstReads& Keyspace::first_reads() { return impl_->first_reads; }
 
 size_t Keyspace::pending_frees() const { return impl_->lazy_free.pending(); }
 uint64_t Keyspace::changes() const {

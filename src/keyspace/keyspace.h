@@ -57,6 +57,7 @@ class StripeSet {
 };
 
 class DueKeys;           // due_keys.h
+class FirstReads;        // first_reads.h
 class Records;           // records.h
 class SlotStates;        // slot_states.h
 class SlotWatch;         // change.h
@@ -222,8 +223,8 @@ class Keyspace {
   // The applier calls these to notify the ChangeListener, if one is set.
   void TellRecordApplied();
   void TellEntryApplied();
-  void TellPublished(bool sharded, std::string_view channel, std::string_view message,
-                     uint64_t barrier);
+  uint64_t TellPublished(bool sharded, std::string_view channel, std::string_view message,
+                         bool counts);
 
   // Sets the callback that BetweenHolds runs; do so before the first read. Cursors call
   // BetweenHolds between their steps, when their thread holds no stripe lock.
@@ -264,6 +265,7 @@ class Keyspace {
   // Returns the memory that counts for maxmemory, which includes the search indexes. Thread-safe.
   uint64_t charged_bytes() const;
   void set_index_bytes(uint64_t bytes);
+  FirstReads& first_reads();
   // Returns the number of key changes since the process started. A command counts each of its keys
   // once. Thread-safe.
   uint64_t changes() const;
@@ -377,7 +379,7 @@ class Db {
   friend class Edit;
   friend class Keyspace;
   const Object* FindStored(std::string_view key) const;
-  void NoteAccess(const Object& object) const;
+  void NoteAccess(std::string_view key, const Object& object) const;
   bool IsLive(const Object& object) const { return !object.may_expire() || IsLiveExpiring(object); }
   bool IsLiveExpiring(const Object& object) const;
   void NoteContents(const Db& contents, uint64_t* floor);

@@ -6,8 +6,7 @@
 #include <cstdint>
 #include <memory>
 
-#include "base/mutex.h"
-#include "base/thread.h"
+#include "base/runtime/service.h"
 
 namespace kiwi::keyspace {
 
@@ -21,9 +20,8 @@ class LazyFree {
  private:
   std::atomic<size_t> pending_{0};
   std::atomic<uint64_t> freed_{0};
-  Mutex start_mu_;
   // Declared last, and so destroyed first, because its tasks use the counters above.
-  ServiceThread thread_{/*tasks_max=*/SIZE_MAX};
+  runtime::Service thread_{"kiwi-lazyfree", /*tasks_max=*/SIZE_MAX};
 };
 
 }  // namespace kiwi::keyspace

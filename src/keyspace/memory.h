@@ -24,6 +24,14 @@ constexpr size_t AllocationSize(size_t n) {
 static_assert(AllocationSize(92) == 96 && AllocationSize(129) == 160);
 static_assert(AllocationSize(256) == 256 && AllocationSize(257) == 320);
 
+// jemalloc adds a page to a large block, to start it at a random cache line.
+inline constexpr size_t kLargeBlockBytes = 16 << 10;
+inline constexpr size_t kLargeBlockPadding = 4 << 10;
+// Returns the memory that a block of a size class takes.
+constexpr size_t FootprintOf(size_t block) {
+  return block + (block >= kLargeBlockBytes ? kLargeBlockPadding : 0);
+}
+
 // Never returns null. Running out of memory aborts, which is safe because acknowledged writes are
 // in the log.
 inline void* Allocate(size_t n) {

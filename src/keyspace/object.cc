@@ -145,7 +145,7 @@ uint16_t Object::Slot() const {
 
 size_t Object::memory_bytes() const {
   const Body* beside = body();
-  return node_bytes() + (beside != nullptr ? beside->memory_bytes() : 0);
+  return FootprintOf(node_bytes()) + (beside != nullptr ? beside->memory_bytes() : 0);
 }
 
 }  // namespace kiwi::keyspace

@@ -29,8 +29,9 @@ namespace kiwi::keyspace {
 // the next call. Thread-safe.
 struct ProgramHabits {
   std::atomic<bool> writes{false};
-  std::atomic<bool> other_keys{false};  // accesses keys that the caller did not declare
-  std::atomic<bool> slow{true};         // too slow for a net loop, or has not run yet
+  std::atomic<bool> other_keys{false};    // accesses keys that the caller did not declare
+  std::atomic<bool> deterministic{true};  // has called only commands that a logged script may call
+  std::atomic<bool> slow{true};           // too slow for a net loop, or has not run yet
   // How much the last applied call increased memory usage, beyond the size of its arguments.
   // Measured only while maxmemory is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};

@@ -71,8 +71,22 @@ void SlotStates::OnRecordChanged(std::string_view name, const std::string* text)
   handing_over_ = std::ranges::any_of(table, [](SlotState state) {
     return state == SlotState::kFrozen || state == SlotState::kArriving;
   });
-  version_.store(version, std::memory_order_release);
+  // In one step, so that no waiter misses this change, and none that has seen it is woken by it.
+  std::deque<runtime::Future<Status>> waiting;
+  {
+    MutexLock lock(mu_);
+    if (version_.exchange(version, std::memory_order_release) != version) waiting.swap(waiting_);
+  }
   for (const auto& on_change : subscribers_) on_change(before);
+  for (const runtime::Future<Status>& changed : waiting) changed.Completion()({});
+}
+
+runtime::Future<Status> SlotStates::ChangedSince(uint64_t seen) const {
+  runtime::Future<Status> changed;
+  MutexLock lock(mu_);
+  while (!waiting_.empty() && waiting_.front().cancelled()) waiting_.pop_front();
+  version() == seen ? waiting_.push_back(changed) : changed.Completion()({});
+  return changed;
 }
 
 void SlotStates::OnRecordsReplaced() {

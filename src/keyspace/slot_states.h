@@ -13,10 +13,13 @@
 #include <atomic>
 #include <bitset>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <vector>
 
 #include "base/hash.h"
+#include "base/mutex.h"
+#include "base/runtime/future.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/records.h"
 
@@ -67,6 +70,8 @@ class SlotStates final : public RecordListener {
   void Subscribe(std::function<void(const Table& before)> on_change) {
     subscribers_.push_back(std::move(on_change));
   }
+  // Completes once version() differs from `seen`, perhaps with all stripe locks held. Thread-safe.
+  runtime::Future<Status> ChangedSince(uint64_t seen) const KIWI_EXCLUDES(mu_);
 
  private:
   void OnRecordChanged(std::string_view name, const std::string* text) override;
@@ -81,6 +86,8 @@ class SlotStates final : public RecordListener {
   std::array<SlotMask, kStripeCount> unserved_;
   std::vector<uint64_t> moved_at_;  // empty in an unsharded cluster
   std::vector<std::function<void(const Table&)>> subscribers_;
+  mutable Mutex mu_;
+  mutable std::deque<runtime::Future<Status>> waiting_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::keyspace

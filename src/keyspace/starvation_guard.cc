@@ -1,10 +1,9 @@
 #include "keyspace/starvation_guard.h"
 
 #include <algorithm>
-#include <chrono>
-#include <thread>
 
 #include "base/clock.h"
+#include "base/runtime/runtime.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -62,8 +61,7 @@ void StarvationGuard::GiveWay() const {
   const uint64_t now = Ticks::Now();
   const uint64_t starved_ns = std::min(starved_ns_ + Ticks::ToNs(since, now), kStarvedNsMax);
   if (starved_ns < kStarvedNsMin) return;
-  while (active_ && Ticks::ToNs(now, Ticks::Now()) < starved_ns)
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  runtime::System().After(runtime::Duration(starved_ns)).Poll([this] { return !active_; });
 }
 
 }  // namespace kiwi::keyspace

@@ -12,12 +12,10 @@
 #include <cstring>
 #include <map>
 #include <optional>
-#include <thread>
 #include <utility>
 
 #include "base/hash.h"
 #include "base/mutex.h"
-#include "base/thread.h"
 
 namespace kiwi::monitoring {
 
@@ -207,10 +205,10 @@ struct HttpEndpoint::Impl {
     }
   };
 
-  Impl(HttpOptions o, std::vector<Route> r, Clock* c)
+  Impl(HttpOptions o, std::vector<Route> r, runtime::Runtime* timers)
       : options(std::move(o)),
         routes(std::move(r)),
-        clock(c),
+        runtime(timers),
         credentials(options.credentials),
         tools(options.requests_per_second),
         browsers(options.requests_per_second) {}
@@ -226,18 +224,17 @@ struct HttpEndpoint::Impl {
   std::optional<HttpAnswer> AnswerTo(MHD_Connection* connection, std::string_view method,
                                      std::string_view path) KIWI_EXCLUDES(mu);
   std::optional<int> Admit(MHD_Connection* connection, Audience audience) KIWI_EXCLUDES(mu);
-  void ResumeUntilStopped() KIWI_EXCLUDES(mu);
-  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }
+  // Resumes the suspended connections that need not wait any longer. libmicrohttpd has no timers.
+  void ResumeDue() KIWI_REQUIRES(mu);
+  int64_t NowMs() const { return runtime->NowNs() / 1'000'000; }
 
   const HttpOptions options;
   const std::vector<Route> routes;
-  Clock* const clock;
+  runtime::Runtime* const runtime;
   MHD_Daemon* daemon = nullptr;
-  std::thread resumer;  // Resumes delayed connections; libmicrohttpd has no timers.
   LoginThrottle logins;
 
   Mutex mu;
-  CondVar resumer_needed;
   bool stopping KIWI_GUARDED_BY(mu) = false;
   std::vector<Client> clients KIWI_GUARDED_BY(mu);  // Oldest first.
   // Clients passed to AddClient wait here, keyed by file descriptor, until OnConnection takes them.
@@ -277,29 +274,16 @@ void HttpEndpoint::Impl::EvictIfFull() {
   Client& client = *open[ChooseEvicted(evictable)];
   client.evicted = true;
   shutdown(client.fd, SHUT_RDWR);
-  resumer_needed.NotifyAll();
+  ResumeDue();
 }
 
-void HttpEndpoint::Impl::ResumeUntilStopped() {
-  MutexLock lock(mu);
-  for (;;) {
-    const int64_t now_ms = NowMs();
-    int64_t next_ms = INT64_MAX;
-    for (Client& client : clients) {
-      if (client.resume_ms == 0) continue;
-      if (stopping || client.evicted || client.resume_ms <= now_ms) {
-        client.resume_ms = 0;
-        MHD_resume_connection(client.connection);
-      } else {
-        next_ms = std::min(next_ms, client.resume_ms);
-      }
-    }
-    if (stopping) return;
-    if (next_ms == INT64_MAX) {
-      resumer_needed.Wait(mu);
-    } else {
-      resumer_needed.WaitFor(mu, std::chrono::milliseconds(next_ms - now_ms));
-    }
+void HttpEndpoint::Impl::ResumeDue() {
+  const int64_t now_ms = NowMs();
+  for (Client& client : clients) {
+    if (client.resume_ms == 0 || !(stopping || client.evicted || client.resume_ms <= now_ms))
+      continue;
+    client.resume_ms = 0;
+    MHD_resume_connection(client.connection);
   }
 }
 
@@ -322,7 +306,10 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
     if (delay_ms > 0 && !stopping) {
       client.resume_ms = now_ms + delay_ms;
       MHD_suspend_connection(connection);
-      resumer_needed.NotifyAll();
+      runtime->In(delay_ms * 1ms, [this] {
+        MutexLock resuming(mu);
+        ResumeDue();
+      });
       return std::nullopt;
     }
   }
@@ -330,7 +317,7 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
     ++stats.unauthorized;
     return 401;
   }
-  if ((audience == Audience::kBrowsers ? browsers : tools).Take(clock->MonotonicNs())) return 200;
+  if ((audience == Audience::kBrowsers ? browsers : tools).Take(runtime->NowNs())) return 200;
   ++stats.limited;
   return 429;
 }
@@ -371,16 +358,15 @@ MHD_Result HttpEndpoint::Impl::OnRequest(void* self, MHD_Connection* connection,
   return answer ? Send(connection, *answer) : MHD_YES;
 }
 
-HttpEndpoint::HttpEndpoint(HttpOptions options, std::vector<Route> routes, Clock* clock)
-    : impl_(std::make_unique<Impl>(std::move(options), std::move(routes), clock)) {}
+HttpEndpoint::HttpEndpoint(HttpOptions options, std::vector<Route> routes,
+                           runtime::Runtime* runtime)
+    : impl_(std::make_unique<Impl>(std::move(options), std::move(routes), runtime)) {}
 
 HttpEndpoint::~HttpEndpoint() { Stop(); }
 
 Status HttpEndpoint::Start() {
   const HttpOptions& options = impl_->options;
   KIWI_RETURN_IF_ERROR(CheckBind(options));
-  KIWI_RETURN_IF_ERROR(
-      StartThread("kiwi-http-timer", &impl_->resumer, [this] { impl_->ResumeUntilStopped(); }));
   int fd = MHD_INVALID_SOCKET;
   unsigned flags = MHD_USE_EPOLL_INTERNAL_THREAD | MHD_ALLOW_SUSPEND_RESUME;
   if (options.behind_gateway) {
@@ -402,15 +388,13 @@ Status HttpEndpoint::Start() {
   return {};
 }
 
-// libmicrohttpd cannot stop while a connection is suspended. So first join the resumer thread,
-// which resumes all connections before it exits.
+// libmicrohttpd cannot stop while a connection is suspended.
 void HttpEndpoint::Stop() {
   {
     MutexLock lock(impl_->mu);
     impl_->stopping = true;
-    impl_->resumer_needed.NotifyAll();
+    impl_->ResumeDue();
   }
-  if (impl_->resumer.joinable()) impl_->resumer.join();
   if (impl_->daemon != nullptr) MHD_stop_daemon(std::exchange(impl_->daemon, nullptr));
 }
 

@@ -17,7 +17,7 @@
 #include <string_view>
 #include <vector>
 
-#include "base/clock.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "base/unauthenticated.h"
 
@@ -115,8 +115,8 @@ class HttpEndpoint {
     Audience audience = Audience::kTools;
   };
 
-  // The clock must outlive the endpoint.
-  HttpEndpoint(HttpOptions options, std::vector<Route> routes, Clock* clock);
+  // The runtime must outlive the endpoint, and its timers must stop before that is destroyed.
+  HttpEndpoint(HttpOptions options, std::vector<Route> routes, runtime::Runtime* runtime);
   ~HttpEndpoint();  // Calls Stop.
   HttpEndpoint(const HttpEndpoint&) = delete;
   HttpEndpoint& operator=(const HttpEndpoint&) = delete;

@@ -1,5 +1,7 @@
 // The MEMORY command, and the memory statistics of the process.
 
+#include "keyspace/memory.h"
+
 #include <algorithm>
 #include <string>
 #include <utility>
@@ -11,6 +13,9 @@
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/lua/interpreter.h"
+#include "keyspace/types/json_value.h"
+#include "keyspace/types/stream_value.h"
+#include "keyspace/types/string_value.h"
 #include "monitoring/services.h"
 
 namespace kiwi::monitoring {
@@ -42,10 +47,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   rows.Gauges(
       {"kiwi_memory_limit_bytes",
        "Memory that the process may use: the machine's, or the limit of its container or service."},
-      [](metrics::Samples& samples) {
-        samples.Add(
-            {}, std::min(memory::PhysicalBytes(), memory::CgroupLimitBytes().value_or(UINT64_MAX)));
-      });
+      [](metrics::Samples& samples) { samples.Add({}, memory::LimitBytes()); });
   if (!rows.in_info()) return;
 
   const uint64_t peak = RecordPeak(used);
@@ -92,13 +94,47 @@ namespace kiwi::commands {
 namespace {
 
 // MEMORY USAGE. Each value knows its exact size, so SAMPLES is validated and then ignored.
+// Returns a size that all nodes agree on, which memory_bytes() is not: it depends on the history
+// of the value's allocations. As in Redis, the first elements stand for all.
+uint64_t EstimateBytes(const keyspace::Object& object) {
+  constexpr uint64_t kKeyOverhead = 40;
+  constexpr uint64_t kElementOverhead = 8;
+  constexpr uint64_t kSamples = 5;
+  uint64_t count = 1;
+  uint64_t sampled_bytes = 0;
+  if (object.type() == keyspace::Type::kString) {
+    sampled_bytes = keyspace::StringLength(object);
+  } else if (object.type() == keyspace::Type::kJson) {
+    sampled_bytes = keyspace::JsonOf(object).packed().size();
+  } else if (object.type() == keyspace::Type::kStream) {
+    const keyspace::Stream& stream = keyspace::StreamOf(object);
+    count = stream.size();
+    stream.ForEach({.from = {}, .limit = kSamples}, [&](const keyspace::StreamEntry& entry) {
+      entry.ForEach([&](auto field, auto value) { sampled_bytes += field.size() + value.size(); });
+    });
+  } else {
+    const keyspace::ElementCursor cursor = keyspace::WalkElements(object, {.end = kSamples});
+    count = cursor.size;
+    cursor.for_each([&](const keyspace::Element& element) {
+      sampled_bytes += element.text.size() + element.value.size();
+    });
+  }
+  const uint64_t mean = sampled_bytes / std::clamp<uint64_t>(count, 1, kSamples);
+  return kKeyOverhead + object.key().size() + count * (kElementOverhead + mean);
+}
+
 void Usage(Context& ctx) {
   ArgParser parser(ctx.args, 3);
   while (parser.More()) parser.Require(parser.Eat("samples", 1) && parser.Int() >= 0);
   if (!parser.Check(ctx)) return;
   const keyspace::Object* object = ctx.db.FindNoTouch(ctx.args[2]);
   if (object == nullptr) return ctx.reply.Null();
-  ctx.reply.Integer(static_cast<int64_t>(object->memory_bytes()));
+  if (ctx.script != nullptr) return ctx.reply.Integer(static_cast<int64_t>(EstimateBytes(*object)));
+  // As in Valkey, the size of a string leaves out the page that the allocator adds.
+  const size_t bytes = object->memory_bytes();
+  const bool padded = object->type() == keyspace::Type::kString &&
+                      bytes >= keyspace::FootprintOf(keyspace::kLargeBlockBytes);
+  ctx.reply.Integer(static_cast<int64_t>(bytes - (padded ? keyspace::kLargeBlockPadding : 0)));
 }
 
 // Maps each name in the MEMORY STATS reply to the INFO field that supplies its value.
@@ -222,7 +258,7 @@ constexpr CommandSpec kMemorySubcommands[] = {
     Spec("usage", Usage, -3, kReadOnly, SubcommandKey(kKeyRO),
          {"key [SAMPLES count]", "4.0.0", "O(1)",
           "Returns how many bytes a key and its value occupy."},
-         {.determinism = Determinism::kNever, .cost = NoCost}),
+         {.cost = NoCost}),
 };
 
 constexpr CommandSpec kMemoryCommands[] = {

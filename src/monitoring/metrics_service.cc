@@ -195,10 +195,14 @@ MetricsService::MetricsService(const MetricsOptions& options, const Sources& sou
   for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
     routes.push_back(std::move(file));
   }
-  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), clock_);
+  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), sources.local.runtime());
+  sources.local.runtime()->OnStop(runtime::Phase::kBeforeDrain, [this] {
+    https_.reset();
+    http_->Stop();
+  });
 }
 
-MetricsService::~MetricsService() { Stop(); }
+MetricsService::~MetricsService() = default;
 
 Status MetricsService::Start() {
   if (http_ != nullptr) KIWI_RETURN_IF_ERROR(http_->Start());
@@ -207,17 +211,11 @@ Status MetricsService::Start() {
                                             http_.get());
     KIWI_RETURN_IF_ERROR(https_->Start());
   }
-  return thread_.StartLoop("kiwi-metrics", [this] {
+  return thread_.StartLoop([this] {
     while (thread_.Sleep(std::chrono::nanoseconds(NsUntilSample()))) {
       if (NsUntilSample() <= 0) Sample();
     }
   });
-}
-
-void MetricsService::Stop() {
-  thread_.Stop();
-  https_.reset();
-  if (http_ != nullptr) http_->Stop();
 }
 
 void MetricsService::SetHistory(int64_t interval_ms, int64_t retention_s) {
@@ -309,7 +307,8 @@ Status LoadingEndpoint::Start(const MetricsOptions& options,
   };
   for (const char* path : {"/health", "/metrics"}) routes.push_back({path, loading});
   for (auto& file : StatusPageRoutes(loading)) routes.push_back(std::move(file));
-  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), &SystemClock());
+  KIWI_RETURN_IF_ERROR(runtime_.StartTimers());
+  http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), &runtime_);
   KIWI_RETURN_IF_ERROR(http_->Start());
   if (!options.http.behind_gateway) return {};
 
@@ -320,6 +319,7 @@ Status LoadingEndpoint::Start(const MetricsOptions& options,
 }
 
 void LoadingEndpoint::Stop() {
+  runtime_.Stop(runtime::Phase::kAfterClose);
   https_.reset();
   http_.reset();
 }

@@ -9,13 +9,14 @@
 #include "base/clock.h"
 #include "base/metrics/history.h"
 #include "base/metrics/report.h"
+#include "base/runtime/service.h"
 #include "base/scheduler/worker_pool.h"
-#include "base/thread.h"
 #include "clients/connection/client_registry.h"
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "monitoring/http_endpoint.h"
 #include "net/tls/store.h"
+#include "request/dispatcher.h"
 #include "request/stats.h"
 
 namespace kiwi::monitoring {
@@ -32,10 +33,10 @@ struct MetricsOptions {
 // Returns the error with which MetricsService::Start would refuse the options.
 Status CheckMetrics(const MetricsOptions& options);
 
-// Thread-safe, except for Start and Stop.
+// Thread-safe, except for Start.
 class MetricsService {
  public:
-  // The pointers must be valid from Start until Stop.
+  // The pointers must be valid from Start until the shutdown.
   struct Sources {
     membership::LocalNode local;
     membership::HealthCheck* health;
@@ -51,11 +52,10 @@ class MetricsService {
   // The registry must outlive the service.
   MetricsService(const MetricsOptions& options, const Sources& sources,
                  const metrics::Registry* registry);
-  ~MetricsService();  // Calls Stop.
+  ~MetricsService();
 
   // Returns the same errors as HttpEndpoint::Start.
   Status Start();
-  void Stop();
 
   void SetHistory(int64_t interval_ms, int64_t retention_s);
   void SetRate(int64_t requests_per_second);
@@ -80,7 +80,7 @@ class MetricsService {
   // Only the sampling thread uses the next two fields.
   uint64_t commands_seen_ = 0;
   int64_t sampled_at_ns_ = 0;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-metrics", sources_.local.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 // Answers health probes on the metrics port while the server loads its data, which may take
@@ -97,6 +97,7 @@ class LoadingEndpoint {
 
  private:
   std::shared_ptr<const tls::Store> certificates_;
+  runtime::Runtime runtime_{&SystemClock()};  // The node does not exist yet.
   std::unique_ptr<HttpEndpoint> http_;
   std::unique_ptr<HttpsGateway> https_;
 };

@@ -16,7 +16,6 @@ struct RecordingOptions {
   bool slots = false;
   bool latency = false;
   std::vector<double> percentiles;
-  bool stages = false;
   uint64_t span_sampling = 0;
 };
 
@@ -65,9 +64,6 @@ config::Rows RecordingRows(RecordingOptions& o) {
       Row(OptionType::kPercentiles, "metrics.latency-tracking-info-percentiles",
           Via<ToPercentiles>(&o.percentiles), "50 99 99.9", kRedis | kMutable,
           "Percentiles that INFO latencystats shows."),
-      Bool("metrics.stages", &o.stages, "yes", kMutable,
-           "Measure the stages of one batch in sixteen: parse, queue, propose, fsync, commit, "
-           "apply, reply."),
       Int("tracing.sample-one-in", &o.span_sampling, "1000", 0, kIntMax, kMutable,
           "Export one in this many requests or pipelines, chosen at random. 0: only those that "
           "clients ask for with CLIENT TRACE."),
@@ -79,7 +75,7 @@ config::Rows RecordingRows(RecordingOptions& o) {
 config::Rows MetricsRows(MetricsOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Text("metrics.bind", &o.http.bind, kFromField, kBasic,
+      Text("metrics.bind", &o.http.bind, kFromField, 0,
            "IPv4 or IPv6 address of the HTTP endpoint. An address that other machines can reach "
            "needs a password or a token."),
       Int("metrics.port", &o.http.port, kFromField, 0, 65535, kBasic,
@@ -94,7 +90,7 @@ config::Rows MetricsRows(MetricsOptions& o) {
           "metrics.password", &o.http.credentials.passwords, "", kMutable | kSecret,
           "Password of metrics.user, or several while you rotate it; empty: none. CONFIG GET never "
           "shows it."),
-      Words("metrics.token", &o.http.credentials.tokens, "", kMutable | kSecret | kBasic,
+      Words("metrics.token", &o.http.credentials.tokens, "", kMutable | kSecret,
             "One or more bearer tokens that are accepted instead of the password; empty: none. In "
             "a browser, enter the token as the password. CONFIG GET never shows it."),
       Int("metrics.rate-limit", &o.http.requests_per_second, kFromField, 0, 100000, kMutable,
@@ -131,7 +127,7 @@ void AddOptions(config::TableBuilder* table) {
 }
 
 void FollowOptions(config::Config* config, Services* services, request::Stats* counters,
-                   request::StageStats* stages, bool cluster_enabled) {
+                   bool cluster_enabled) {
   config->Follow(RecordingRows, [=](const RecordingOptions& o) {
     services->slow_calls.SetThresholds(o.thresholds);
     services->command_logs[CommandLogKind::kSlow].SetMaxLength(o.slow_entries_max);
@@ -140,7 +136,6 @@ void FollowOptions(config::Config* config, Services* services, request::Stats* c
     counters->slots().SetEnabled(cluster_enabled && o.slots);
     counters->SetLatencyTracking(o.latency);
     counters->SetLatencyPercentiles(o.percentiles);
-    stages->SetEnabled(o.stages);
     Spans().SetSampling(o.span_sampling);
   });
   config->OnChange(MetricsRows, [services](const MetricsOptions& o) {

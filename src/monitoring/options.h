@@ -16,6 +16,6 @@ void AddOptions(config::TableBuilder* table);
 // Applies the monitoring options now, and again whenever they change. Per-slot statistics are kept
 // only if `cluster_enabled` is true. Call this before any threads start.
 void FollowOptions(config::Config* config, Services* services, request::Stats* counters,
-                   request::StageStats* stages, bool cluster_enabled);
+                   bool cluster_enabled);
 
 }  // namespace kiwi::monitoring

@@ -307,7 +307,7 @@ Status OtlpExporter::Start(uint64_t node_id) {
   if (options_.target.url.empty()) return {};
   KIWI_ASSIGN_OR_RETURN(client_, OtlpClient::Create(options_.target));
   resource_ = DescribeNode(options_.service_name, node_id);
-  KIWI_RETURN_IF_ERROR(thread_.StartLoop("kiwi-spans", [this] { Run(); }));
+  KIWI_RETURN_IF_ERROR(thread_.StartLoop([this] { Run(); }));
   queue_->SetEnabled(true);
   return {};
 }

@@ -11,8 +11,8 @@
 
 #include "base/log.h"
 #include "base/metrics/report.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "base/trace.h"
 
 namespace kiwi::monitoring {
@@ -66,7 +66,7 @@ class OtlpExporter {
   std::atomic<uint64_t> failed_{// Spans that the collector refused or never received.
                                 0};
   std::atomic<int64_t> deadline_ns_{kNever};  // Set by Stop.
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-spans"};
 };
 
 }  // namespace kiwi::monitoring

@@ -2,6 +2,7 @@
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -24,6 +25,13 @@ constexpr size_t kRoomPerByteHeld = 7;
 constexpr size_t kRoomAfterValue = 256;
 // Limits the size of one read, so that a single connection cannot starve the others.
 constexpr size_t kMaxReadBytes = 1 << 20;
+constexpr size_t kPinnedReadsMax = 8;
+// This much input is never queued, so that simple reads, health checks and SCRIPT KILL pass a burst
+// of writes.
+constexpr int kSmallInputBytes = 1024;
+// One connection is charged at most this fraction of the limit on held input, so that a single huge
+// request holds up nobody else.
+constexpr size_t kHoldersMin = 4;
 constexpr int kMaxDiscards = 16;
 
 }  // namespace
@@ -89,12 +97,51 @@ void Connection::OnEvent(void* owner, int status, int events) {
 }
 
 void Connection::OnReadable() {
-  if (!reading()) {
-    // PauseReading leaves the socket in the poll set, because usually no input arrives during a
-    // pause. Now that some has, stop polling for input.
-    UpdateWatch(/*stop_reading=*/true);
-    return;
+  if (reading() && MustQueue()) {
+    queued_ = true;
+    loop_->queued.push_back(this);
   }
+  // PauseReading leaves the socket in the poll set, because usually no input arrives during a
+  // pause. Now that some has, stop polling for input.
+  if (!reading()) return UpdateWatch(/*stop_reading=*/true);
+  ReadTurn();
+}
+
+bool Connection::MustQueue() const {
+  if (pinned_ || (!loop_->input_full() && loop_->queued.empty())) return false;
+  int arrived = 0;
+  return ::ioctl(fd_, FIONREAD, &arrived) == 0 && arrived > kSmallInputBytes;
+}
+
+void Connection::EndQueueing() {
+  queued_ = false;
+  if (!open() || !reading()) return;
+  UpdateWatch(/*stop_reading=*/false);
+  ReadTurn();
+}
+
+void Connection::HoldInput(size_t bytes) {
+  bytes = std::min(bytes, loop_->held_input_max.load(std::memory_order_relaxed) / kHoldersMin);
+  loop_->held_input += bytes - std::exchange(held_input_, bytes);
+}
+
+void Connection::ReadTurn() {
+  const size_t chunk = loop_->options.read_chunk_bytes;
+  for (size_t total = 0;;) {
+    const size_t bytes = Read();
+    total += bytes;
+    // A pinned connection carries the traffic of many clients, so it gets several reads. Any other
+    // finishes a begun request, since the input of incomplete ones is not limited.
+    const bool incomplete =
+        held_input_ == 0 && read_hint_ != kReadAhead && read_hint_ > input_.size();
+    const bool more = pinned_ ? bytes >= chunk && total < kPinnedReadsMax * chunk
+                              : incomplete && bytes >= kSlabCarryMax && total < kMaxReadBytes;
+    if (!more || !open() || !reading()) return;
+  }
+}
+
+// Reads once, and returns the number of bytes that the handler has got.
+size_t Connection::Read() {
   PrepareRead();
   const ssize_t n = Receive();
   if (n > 0) {
@@ -105,11 +152,13 @@ void Connection::OnReadable() {
       if (input_.room() == 0) sends_large_values_ = false;
     }
     read_hint_ = 0;
-    Count(loop_->counters.reads);
-    Count(loop_->counters.bytes_in, bytes);
+    if (!pinned_) {
+      Count(loop_->counters.reads);
+      Count(loop_->counters.bytes_in, bytes);
+    }
     if (handler_ != nullptr) handler_->OnInput(*this);
     input_.Park(loop_->slab);
-    return;
+    return bytes;
   }
   const int error = errno;
   input_.Park(loop_->slab);
@@ -124,6 +173,7 @@ void Connection::OnReadable() {
   } else if (error != EAGAIN && error != EWOULDBLOCK && error != EINTR) {
     OnSocketError(error);
   }
+  return 0;
 }
 
 ssize_t Connection::Receive() {
@@ -219,6 +269,13 @@ void Connection::MarkDirty() {
   loop_->dirty.push_back(this);
 }
 
+void Connection::WriteNow() {
+  if (!dirty_) return;
+  std::erase(loop_->dirty, this);
+  FlushDirty();
+  if (loop_->dirty.empty()) loop_->arena.Reset();
+}
+
 void Connection::FlushDirty() {
   dirty_ = false;
   if (state_ == State::kClosing) {
@@ -241,8 +298,10 @@ bool Connection::Flush() {
     OnSocketError(error);
     return false;
   }
-  Count(loop_->counters.flushes);
-  Count(loop_->counters.bytes_out, before - output_.size());
+  if (!pinned_) {
+    Count(loop_->counters.flushes);
+    Count(loop_->counters.bytes_out, before - output_.size());
+  }
   return true;
 }
 
@@ -345,6 +404,8 @@ void Connection::LeaveLoop() {
 
 void Connection::LeaveList() {
   if (close_after_flush_) --loop_->lingering;
+  if (std::exchange(queued_, false)) std::erase(loop_->queued, this);
+  HoldInput(0);
   StopSuspendTimer();
   poller_->Close();
   poller_ = nullptr;
@@ -363,7 +424,7 @@ void Connection::FinishClose() {
   if (handler_ != nullptr) handler_->OnClosed(*this, close_reason_);
   // Decrement the connection count only after OnClosed. Otherwise the pool could remove this loop
   // before the handler has had a chance to call Loop::Hold.
-  loop_->connection_count.fetch_sub(1, std::memory_order_release);
+  if (!pinned_) loop_->connection_count.fetch_sub(1, std::memory_order_release);
   // The connection was closed during a move; undo MoveTo's increment.
   if (move_target_ != nullptr) {
     move_target_->connection_count.fetch_sub(1, std::memory_order_release);
@@ -381,6 +442,11 @@ void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
   move_target_->connection_count.fetch_add(1, std::memory_order_relaxed);
   move_done_ = std::move(done);
   loop_->leaving.push_back(this);
+}
+
+void Connection::Pin() {
+  pinned_ = true;
+  loop_->connection_count.fetch_sub(1, std::memory_order_release);
 }
 
 void Connection::Depart() {

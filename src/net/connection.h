@@ -80,12 +80,23 @@ class Connection final : private LoopTask {
   void Write(const char* text) { Write(std::string_view(text)); }
   // Appends bytes that `owner` keeps alive. Only short strings are copied.
   void WriteShared(std::shared_ptr<const void> owner, std::string_view bytes);
+  // Offers the output to the socket now, instead of at the end of the iteration. May call
+  // OnDrained, so do not call it from there.
+  void WriteNow();
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
   // Stops delivering input. This costs a system call only if input arrives before ResumeReading.
   void PauseReading() { paused_ = true; }
   void ResumeReading();
-  bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
+  bool reading() const {
+    return !paused_ && !queued_ && !input_ended_ && !close_after_flush_ && !suspended();
+  }
+  // Says how many bytes of this connection's input the handler is working on. While a loop's
+  // handlers hold LoopOptions::held_input_bytes_max, connections with more than a small request to
+  // read are queued, and their bytes stay in the sockets. So do not hold input during a wait of
+  // unbounded length. A move resets the number to 0.
+  void HoldInput(size_t bytes);
+  bool queued() const { return queued_; }
   // Stops reading and sending for `ms` milliseconds; 0 does nothing. Afterwards, OnDrained is
   // called once all output has been sent.
   void Suspend(int64_t ms);
@@ -101,6 +112,9 @@ class Connection final : private LoopTask {
   // before that. If the connection closes during the move, OnClosed is called instead, on whichever
   // loop owns the connection.
   void MoveTo(Loop& loop, std::function<void(Connection&)> done);
+  // Keeps the connection on its loop for good: a LoopPool neither moves it nor counts it as load.
+  // The loop leaves it out of its traffic counters, which are about clients.
+  void Pin();
 
   int fd() const { return fd_; }
   const std::string& peer_address() const { return peer_.text; }  // "127.0.0.1:50312", "/path:0"
@@ -125,9 +139,13 @@ class Connection final : private LoopTask {
   // Destroys the connection if it is closing, or passes it to its new loop if it is moving.
   void LeaveLoop();
   void CloseIfLingering(int64_t now_ns);
+  void EndQueueing();
 
   static void OnEvent(void* owner, int status, int events);
   void OnReadable();
+  bool MustQueue() const;
+  void ReadTurn();
+  size_t Read();
   void PrepareRead();
   // Reads once into input_, and returns what recv would.
   ssize_t Receive();
@@ -150,7 +168,9 @@ class Connection final : private LoopTask {
   int fd_;
   const std::shared_ptr<tls::Session> tls_;  // null without TLS
   State state_ = State::kOpen;
+  bool pinned_ = false;
   bool paused_ = false;
+  bool queued_ = false;  // The connection is in Loop::Impl::queued.
   bool input_ended_ = false;
   bool close_after_flush_ = false;
   bool dirty_ = false;               // The connection is in Loop::Impl::dirty.
@@ -161,6 +181,7 @@ class Connection final : private LoopTask {
   size_t index_ = 0;  // The index in Loop::Impl::connections.
   InputBuffer input_;
   size_t read_hint_ = 0;
+  size_t held_input_ = 0;
   OutputQueue output_;
   Status close_reason_;
   int64_t linger_until_ns_ = 0;

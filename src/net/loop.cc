@@ -114,6 +114,7 @@ void Loop::Impl::EndIteration() {
   wake_requested.exchange(false, std::memory_order_seq_cst);
   Count(counters.iterations);
   RunTasks();
+  ReadQueued();
   bool work_left = hook && hook();
   for (int round = 1; round < kTaskRounds && !tasks.empty(); ++round) {
     RunTasks();
@@ -122,6 +123,7 @@ void Loop::Impl::EndIteration() {
   FlushOutput();
   for (const auto& fn : std::exchange(after_output, {})) fn();
   Leave();
+  if (before_poll && before_poll()) work_left = true;
   if (stop_requested.load(std::memory_order_acquire)) {
     uv_stop(&uv);
     return;
@@ -138,7 +140,16 @@ void Loop::Impl::EndIteration() {
       DecideToBlock(work_left || spinning.KeepPolling(std::exchange(had_event, false), now)));
 }
 
+void Loop::Impl::ReadQueued() {
+  while (!queued.empty() && !input_full()) {
+    Connection* const connection = queued.front();
+    queued.pop_front();
+    connection->EndQueueing();
+  }
+}
+
 bool Loop::Impl::DecideToBlock(bool work_left) {
+  if (!queued.empty() && !input_full()) return false;
   if (work_left || !dirty.empty() || !leaving.empty() || !after_output.empty()) return false;
   sleeping.store(true, std::memory_order_seq_cst);
   // Check again after setting `sleeping`: a concurrent Post or Wake either sees that flag or is
@@ -266,6 +277,7 @@ Loop::~Loop() {
 }
 
 void Loop::SetEndOfIteration(std::function<bool()> hook) { impl_->hook = std::move(hook); }
+void Loop::SetBeforePoll(std::function<bool()> hook) { impl_->before_poll = std::move(hook); }
 void Loop::SetContext(std::shared_ptr<void> context) { impl_->context = std::move(context); }
 void* Loop::context() const { return impl_->context.get(); }
 
@@ -378,7 +390,7 @@ void Loop::ForEachConnection(const std::function<void(Connection&)>& fn) {
   // The list cannot change during this loop: connections are removed only at the end of an
   // iteration, and added only by tasks.
   for (Connection* connection : impl_->connections) {
-    if (connection->open()) fn(*connection);
+    if (connection->open() && !connection->pinned_) fn(*connection);
   }
 }
 

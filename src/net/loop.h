@@ -43,6 +43,8 @@ struct LoopOptions {
   int64_t spin_us = 0;
   // How long a closing connection may take to send its remaining output.
   int64_t close_linger_ms = 10'000;
+  // Limit on the input that handlers hold (Connection::HoldInput). The loops of a pool share it.
+  size_t held_input_bytes_max = SIZE_MAX;
 };
 
 // Counters since the loop started. Only the loop's thread writes them.
@@ -67,6 +69,9 @@ class Loop {
   // tasks arrived in the meantime. If it returns true (work is left), the next poll does not block.
   // Call before Start.
   void SetEndOfIteration(std::function<bool()> hook);
+  // Sets a hook that runs last in each iteration, after output is written. It must write its own
+  // output with Connection::WriteNow. Its result means the same as above. Call before Start.
+  void SetBeforePoll(std::function<bool()> hook);
   // Data that the owner attaches to the loop. Set before Start; lives as long as the loop.
   void SetContext(std::shared_ptr<void> context);
   void* context() const;
@@ -84,8 +89,9 @@ class Loop {
   bool PostFunction(std::function<void()> function);
   void Wake();  // starts an iteration soon
   bool InLoopThread() const;
-  bool running() const;             // between Start and the end of Stop
-  size_t connection_count() const;  // includes connections that are moving here
+  bool running() const;  // between Start and the end of Stop
+  // Includes connections that are moving here, and excludes pinned ones.
+  size_t connection_count() const;
   // Returns a moving average of the time that an iteration spends outside poll.
   int64_t iteration_us() const;
   // Returns how long the current iteration has been running, or 0 while the loop polls.
@@ -108,7 +114,7 @@ class Loop {
   void WakeAt(int64_t at_ns);
   // Calls fn once, after the end-of-iteration hook has run and this iteration's output is written.
   void AfterOutput(std::function<void()> fn);
-  // Calls fn for each open connection; fn may close or move it.
+  // Calls fn for each open connection that is not pinned; fn may close or move it.
   void ForEachConnection(const std::function<void(Connection&)>& fn);
 
   struct Impl;

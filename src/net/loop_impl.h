@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <list>
 #include <map>
@@ -149,6 +150,8 @@ struct Loop::Impl {
   void OnPollReturned();
   void EndIteration();
   void RunTasks();
+  void ReadQueued();  // Reads from `queued` while the held input is below its limit.
+  bool input_full() const { return held_input >= held_input_max.load(std::memory_order_relaxed); }
   void FlushOutput();
   void Leave();  // Destroys or hands over the connections in `leaving`.
   bool DecideToBlock(bool work_left);
@@ -171,6 +174,7 @@ struct Loop::Impl {
   uv_idle_t idle;
   bool poll_blocks = true;
   std::function<bool()> hook;
+  std::function<bool()> before_poll;
   std::shared_ptr<void> context;
   std::thread thread;
   std::atomic<bool> running{false};
@@ -185,6 +189,7 @@ struct Loop::Impl {
   std::atomic<int64_t> iteration_ns{0};  // moving average of the time spent outside poll
   std::atomic<int64_t> woke_ns{0};       // monotonic time when the poll returned; 0: polling
   std::atomic<size_t> holds{0};
+  std::atomic<size_t> held_input_max{options.held_input_bytes_max};  // This loop's share.
 
   // --- the loop's thread ---
   alignas(64) InputBlock slab;  // Read buffer shared by this loop's connections. Never null.
@@ -193,6 +198,8 @@ struct Loop::Impl {
   std::vector<Connection*> connections;
   std::vector<Connection*> dirty;    // Connections with output to flush.
   std::vector<Connection*> leaving;  // Connections to close or move after this iteration.
+  std::deque<Connection*> queued;    // Connections that wait for their turn to be read.
+  size_t held_input = 0;             // The sum of Connection::HoldInput.
   std::vector<std::function<void()>> after_output;
   size_t lingering = 0;  // Number of connections that will close once their pending output is sent.
   struct Timer {

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "net/loop_impl.h"
 
 namespace kiwi::net {
 namespace {
@@ -221,6 +222,8 @@ Status LoopPool::Resize(int loops) {
         if (!m->draining && ++serving > loops) m->draining = true;
       }
       impl_->wanted = std::min(serving, loops);
+      const size_t share = impl_->options.held_input_bytes_max / static_cast<size_t>(loops);
+      for (const MemberPtr& m : impl_->members) m->loop.impl().held_input_max = share;
     }
     KIWI_RETURN_IF_ERROR(grown);
     impl_->Rebalance();

@@ -4,7 +4,6 @@
 
 #include <cstring>
 #include <map>
-#include <thread>
 #include <utility>
 
 #include "base/mutex.h"
@@ -95,14 +94,12 @@ void Resolver::Resolve(const std::string& host, Callback done) {
     return state_->Finish(host, Status(StatusCode::kBusy, "too many names are being looked up"));
   }
 
-  std::thread thread;
-  const Status started = StartThread("kiwi-resolve", &thread, [state = state_, host] {
+  const Status started = StartDetachedThread("kiwi-resolve", [state = state_, host] {
     const Result<HostAddresses> result = state->lookup(host);
     MutexLock finishing(state->mu);
     state->Finish(host, result);
   });
-  if (!started.ok()) return state_->Finish(host, started);
-  thread.detach();
+  if (!started.ok()) state_->Finish(host, started);
 }
 
 }  // namespace kiwi::net

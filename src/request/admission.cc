@@ -260,9 +260,9 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
-  // A PUBLISH that follows pending writes runs at their log position, so their raft::Guard also
-  // checks the ACL user for the PUBLISH.
-  if (command.Is(Special::kPublish) && batch.has_pending_writes()) return std::nullopt;
+  // A message is logged under a raft::Guard, unless this node is alone and so has the current
+  // users.
+  if (command.Is(Special::kPublish)) return std::nullopt;
   if (const std::optional<Step> step = TryToCatchUp(batch)) return step;
   if (!sensitive || !batch.session().login.provisional()) return std::nullopt;
   // The command is about to run with an unconfirmed login. Set kUnconfirmedAccess, so that a change
@@ -513,7 +513,15 @@ Step Admission::AwaitSlots(Batch& batch, Request& request) {
   // that begin with `met_handover` set.
   const bool judged = !std::exchange(pass.met_handover, true);
   if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
-  return Step::kAwaitSlots;
+  return ParkForSlots(batch);
+}
+
+Step Admission::ParkForSlots(Batch& batch) const {
+  // A handover normally takes milliseconds. The limit covers an election in either shard.
+  constexpr runtime::Duration kWaitMax = 5s;
+  batch.pass.awaited_slots_version = batch.pass.slots_version;
+  return batch.Park(keyspace_.slots().ChangedSince(batch.pass.slots_version),
+                    node_->runtime().After(kWaitMax));
 }
 
 Placement Admission::RecheckSlots(const Batch& batch, const Request& request) const {
@@ -568,6 +576,19 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
   }
+  return AwaitLeader(batch, request);
+}
+
+std::optional<Step> Admission::AdmitSubscription(Batch& batch, Request& request) {
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  // A client may leave even if this node cannot catch up.
+  if (request.command->spec->channels.first == 0 && (batch.pass.reads_refused || !gate_->open()))
+    return std::nullopt;
+  if (batch.pass.read_grant >= ReadGrant::kQuorum || node_->ReadAllowed()) return std::nullopt;
+  return AwaitLeader(batch, request);
+}
+
+Step Admission::AwaitLeader(Batch& batch, Request& request) {
   if (!batch.pass.reads_refused) return Step::kAwaitRead;
 
   // No leader has confirmed this node's state in time.
@@ -581,8 +602,9 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
 }
 
 // Returns true if this node's data are fresh enough for the batch's reads. All requests of a batch
-// arrived before it began to run, so one proof by lease or quorum covers them all. ReadGrant::kWeak
-// is not reused, because CLIENT CONSISTENCY may change the connection's demands within the batch.
+// arrived before it began to run, so one proof by a quorum or the leader's lease covers them all.
+// ReadGrant::kWeak is not reused, because CLIENT CONSISTENCY may change the connection's demands
+// within the batch.
 bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
   if (node_->ReadAllowed()) {
@@ -592,9 +614,28 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   // This read proposed deleting expired keys, and the proposal was lost. Retrying it needs a
   // leader, so wait for one even if the connection accepts stale data.
   if (request.expiry_failures > 0) return false;
+  if (batch.session().consistency().level == commands::ReadLevel::kLinearizable)
+    return !node_->is_leader() && LeaseCovers(batch, request);
   const bool allowed = MayReadStale(batch.session());
   if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
   return allowed;
+}
+
+bool Admission::LeaseCovers(Batch& batch, const Request& request) const {
+  // Anything but a plain read may depend on more than its keys. An invalidation for a tracking
+  // client must not arrive after the reply to a later read.
+  const Command& command = *request.command;
+  const bool plain =
+      command.Is(commands::kReadOnly) && !command.spec->detached &&
+      !command.Is(commands::kScript | commands::kReadsKeyspace | commands::kBlocking) &&
+      !batch.session().tracking().on();
+  const bool covered = node_->LeaseCovers(
+      plain ? StripesOrAll(command, batch.ArgsOf(request), request.hashed_key()).bits()
+            : raft::kEveryStripe);
+  recorder_->counters().Add(covered ? Counter::kFollowerReadsLocal
+                                    : Counter::kFollowerReadsFallback);
+  if (covered) batch.pass.read_grant = ReadGrant::kFollowerLease;
+  return covered;
 }
 
 bool Admission::MayReadStale(const SessionState& session) const {
@@ -602,6 +643,12 @@ bool Admission::MayReadStale(const SessionState& session) const {
   return wanted.level == commands::ReadLevel::kAny ||
          (wanted.level == commands::ReadLevel::kBounded &&
           node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
+}
+
+std::optional<Step> Admission::AdmitMessage(Batch& batch, Request& request) {
+  if (!node_->short_of_space()) return std::nullopt;
+  batch.outcome.end = BatchEnd::kProvedNothing;
+  return recorder_->Reject(batch, request, kShortOfSpaceError);
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {

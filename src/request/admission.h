@@ -272,6 +272,15 @@ class Admission {
   std::optional<Step> Admit(Batch& batch, Request& request);
   // Checks that this node's data are as fresh as the connection demands.
   std::optional<Step> AdmitRead(Batch& batch, Request& request);
+  // Makes a change of subscriptions wait until this node has delivered all acknowledged messages. A
+  // new subscriber then gets none of them, and one that leaves gets them all.
+  std::optional<Step> AdmitSubscription(Batch& batch, Request& request);
+  // Returns true if the batch's next message must go through the log.
+  bool LogsMessages(const Batch& batch) const {
+    return batch.has_pending_writes() || !node_->alone();
+  }
+  // Checks that the log has room for a message. The other limits on writes do not apply to it.
+  std::optional<Step> AdmitMessage(Batch& batch, Request& request);
   // Checks that this node accepts writes. Admit also calls this, except for scripts, because Admit
   // cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
@@ -290,6 +299,9 @@ class Admission {
   // Checks a request against the current slot states. Used after a failed raft::Guard has made the
   // applier skip the records of the request's pass.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
+  // Lets the batch wait until the slot states have changed. If the wait ends for another reason,
+  // Pass::gave_up_on_slots() is true afterwards.
+  Step ParkForSlots(Batch& batch) const;
 
   uint64_t slots_version() const { return slots_.version(); }
   // Returns true if this node holds a shard's data but is not configured to run as part of one.
@@ -309,6 +321,8 @@ class Admission {
   bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch, Request& request);
   bool IsFreshEnough(Batch& batch, const Request& request) const;
+  Step AwaitLeader(Batch& batch, Request& request);
+  bool LeaseCovers(Batch& batch, const Request& request) const;
   // Returns true if the connection accepts this node's data without a proof that they are current.
   bool MayReadStale(const SessionState& session) const;
 

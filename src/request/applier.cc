@@ -47,8 +47,7 @@ using resp::ReplyWriter;
 
 namespace {
 
-// Raft cannot include the list of feature levels, so it repeats this one.
-static_assert(raft::kPoisonDropLevel == keyspace::kCheckedBoundsLevel);
+static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
 
 constexpr char kExecName[] = "exec";
 
@@ -58,8 +57,9 @@ Status WouldWait() { return {StatusCode::kBusy, {}}; }
 // result of CommandTable::Find. A command above the cluster's feature level counts as unknown,
 // because older builds do not have it.
 std::string ValidateWrite(const Command* command, Args args, uint64_t feature_level) {
-  if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
-      command->spec->feature_level > feature_level) {
+  if (command == nullptr ||
+      !(command->Is(commands::kWrite) || command->Is(commands::Special::kPublish)) ||
+      command->spec->handler == nullptr || command->spec->feature_level > feature_level) {
     return CommandTable::UnknownCommandError(args);
   }
   return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
@@ -94,8 +94,9 @@ bool DigestMatches(const raft::Guard& guard, uint64_t user_digest, uint64_t slot
 }
 
 // Kept out of line, so that the usual record, which wakes nobody, pays only for a check.
-[[gnu::noinline]] void RunServable(BlockedClients& blocked, BatchRunner& runner, Batch* cause) {
-  for (Batch* const woken : blocked.TakeServable()) runner.RunWoken(*woken, cause);
+[[gnu::noinline]] void RunServable(BlockedClients& blocked, int64_t now_ms, BatchRunner& runner,
+                                   Batch* cause) {
+  for (Batch* const woken : blocked.TakeServable(now_ms)) runner.RunWoken(*woken, cause);
 }
 
 }  // namespace
@@ -135,7 +136,6 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
   if (progress_.index != entry.index) {
     if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
-    if (path_ != nullptr) path_->pubsub.OnEntryBegun(entry.index);
     progress_ = {.index = entry.index,
                  .position = {.access = {.now_ms = clock_.now_ms,
                                          .unix_offset_ms = clock_.unix_offset_ms,
@@ -145,6 +145,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
     RefreshBans();
     if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
       WritePlantedKey();
+    progress_.marked = envelope.stripes;
   }
   watch_.BeginEntry(entry);
   const Status status = ApplyRecords(records, local);
@@ -156,7 +157,6 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   }
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
-  if (progress_.index == 0 && path_ != nullptr) path_->pubsub.OnEntryApplied(entry.index);
   // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
   // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
@@ -254,14 +254,13 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     }
     if (reader_.kind() == raft::RecordKind::kOrigin) {
       const raft::Origin& origin = reader_.origin();
-      // These records may be a write that this node forwarded to the leader. TakeForwarded returns
-      // the proposal only once, so applying it must not stop halfway. Leave it to a thread that may
-      // block.
-      if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();
-      raft::Proposal* const ours = TakeForwarded(origin);
-      if (ours == nullptr) continue;  // No local proposal, so replay the records from the log.
+      // These records may be a write that this node forwarded to the leader. If not, they are
+      // replayed from the log.
+      if (progress_.forwarded == nullptr) progress_.forwarded = TakeForwarded(origin);
+      if (progress_.forwarded == nullptr) continue;
+      if (!ApplyOwn(position, progress_.forwarded)) return WouldWait();
+      progress_.forwarded = nullptr;
       records.remove_prefix(origin.length);
-      ApplyOwn(position, ours);
       continue;
     }
     KIWI_RETURN_IF_ERROR(ReplayRecord(position, rest.substr(0, rest.size() - records.size())));
@@ -299,8 +298,12 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
     return {};
   }
   ReplyWriter reply = DiscardedReply();
-  return RunWrite(position, *command, record.args, record.db, reply, &unread_) ? Status()
-                                                                               : WouldWait();
+  const Pop pop{.waiter = record.waiter};
+  const bool pops = pop.waiter.id != 0 && path_ != nullptr && command->Is(commands::kBlocking) &&
+                    commands::HasDatabase(*keyspace_, record.db);
+  const bool ran = RunWrite(position, *command, record.args, record.db, reply, &unread_,
+                            /*client_id=*/0, pops ? &pop : nullptr);
+  return ran ? Status() : WouldWait();
 }
 
 void Applier::SkipPoison(const raft::PoisonSkip& skip) { poison_skips_[skip.position] = skip; }
@@ -408,6 +411,7 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
     if (write != nullptr) stripes.Merge(CommandTable::Stripes(*write, logged.args));
   }
   for (const raft::WatchedKey& watch : record.watches) stripes.AddKey(watch.key);
+  KIWI_DCHECK(IsMarked(stripes), "a transaction locks a stripe that its entry has not marked");
   if (MustLeave()) return WouldWait();
   const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
   if (!lock.held()) return WouldWait();
@@ -453,7 +457,7 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
     const Command* const command = CommandTable::Get().Find(c.args);
     std::string why = ValidateWrite(command, c.args, feature_level);
     if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript) &&
-        !command->Is(commands::Special::kPublish) && !command->Is(commands::Special::kSettings))
+        !command->Is(commands::Special::kSettings))
       why = "ERR Command not allowed inside a transaction";
     if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
     return why.empty() ? Status() : Status(StatusCode::kInvalidArgument, std::move(why));
@@ -473,12 +477,17 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
 
 bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args args,
                        uint64_t db_index, ReplyWriter& reply, commands::DeferredReply* deferred,
-                       uint64_t client_id) {
+                       uint64_t client_id, const Pop* pop) {
   if (MustLeave()) return false;
-  const StripeLock lock(*keyspace_, StripesOfCall(command, args, position.access.hashed_key),
-                        LockMode::kExclusive, may_block_);
+  if (command.Is(commands::Special::kPublish) && may_block_ == MayBlock::kNo && path_ != nullptr &&
+      path_->pubsub.FansOut(commands::PublishedKind(command), args[1])) [[unlikely]]
+    return false;
+  const keyspace::StripeSet stripes = StripesOfCall(command, args, position.access.hashed_key);
+  KIWI_DCHECK(IsMarked(stripes), "a write locks a stripe that its entry has not marked");
+  const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
   if (!lock.held()) return false;
   const uint64_t ordinal = position.ordinal++;
+  const size_t begin = reply.buffer().size();
   const auto run = [&](Args call) {
     CallHandler(*keyspace_, command,
                 {.args = call,
@@ -501,6 +510,11 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
     reply.Error(refusal);
   }
   watch_.EndRecord();
+  if (pop != nullptr) [[unlikely]] {
+    path_->blocking.OnPopApplied(
+        {command, args, keyspace::Db(*keyspace_, static_cast<int>(db_index), position.access)},
+        pop->waiter, pop->batch, std::string_view(reply.buffer()).substr(begin));
+  }
   return true;
 }
 
@@ -557,7 +571,7 @@ bool Applier::IndexesFallBehind() const {
 void Applier::ServeBlocked(Batch* cause) {
   if (path_ == nullptr || !path_->blocked.woken()) [[likely]]
     return;
-  RunServable(path_->blocked, *runner_, cause);
+  RunServable(path_->blocked, clock_.now_ms, *runner_, cause);
 }
 
 // Prefetches the keys of the requests from index `first` on. Returns the index of the first request
@@ -635,18 +649,15 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
   const Args args = batch.LoggedArgsOf(request);
   const Command& command =
       request.logged_args.empty() ? *request.command : *CommandTable::Get().Find(args);
-  const size_t begin = reply.buffer().size();
   CommandRecorder::Scope scope(&path_->recorder, batch, Call::Of(batch, request), reply.buffer());
   if (request.logged_args.empty()) position.access.hashed_key = request.hashed_key();
-  const bool ran = RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
-                            batch.session().id());
+  const Pop pop{.waiter = batch.wait.logged, .batch = &batch};
+  const bool ran =
+      RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
+               batch.session().id(), batch.wait.request == batch.pass.applied ? &pop : nullptr);
   position.access.hashed_key = nullptr;
-  if (!ran) return false;
-  const bool waits_again =
-      batch.wait.request == batch.pass.applied &&
-      path_->blocking.FinishAttempt(batch, std::string_view(reply.buffer()).substr(begin));
-  if (!waits_again) scope.Finish(position.access.log_index);
-  return true;
+  if (ran && !batch.pass.found_nothing) scope.Finish(position.access.log_index);
+  return ran;
 }
 
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,

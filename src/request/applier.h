@@ -116,12 +116,21 @@ class Applier final : public raft::StateMachine {
     uint64_t ordinal = 0;
   };
 
+  // A blocking pop. `batch` is null unless its client is this node's.
+  struct Pop {
+    raft::Waiter waiter;
+    Batch* batch = nullptr;
+  };
+
   // The progress within the current entry, so that Apply can resume after it had to stop.
   struct Progress {
     raft::LogIndex index = 0;  // 0 between entries.
     ApplyPosition position;
     size_t proposals = 0;  // Local proposals that are completely applied.
     size_t replayed = 0;   // Bytes already consumed from the records being replayed.
+    // This node's forwarded proposal at `replayed`, if it is partly applied.
+    raft::Proposal* forwarded = nullptr;
+    raft::Stripes marked = raft::kEveryStripe;  // as the entry's envelope says
   };
 
   struct UserDigest {
@@ -131,6 +140,10 @@ class Applier final : public raft::StateMachine {
   };
 
   void WritePlantedKey();
+  // Read leases trust the envelope's stripes, so no record may lock others.
+  bool IsMarked(keyspace::StripeSet stripes) const {
+    return (stripes.bits() & ~progress_.marked) == 0;
+  }
   void AdvanceClock(const raft::EntryTime& time);
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
   // Applies a proposal of this node. Returns false if the thread would have to block and must not.
@@ -141,7 +154,7 @@ class Applier final : public raft::StateMachine {
   // it is null, the whole reply is written at once.
   bool RunWrite(ApplyPosition& position, const commands::Command& command, commands::Args args,
                 uint64_t db, resp::ReplyWriter& reply, commands::DeferredReply* deferred,
-                uint64_t client_id = 0);
+                uint64_t client_id = 0, const Pop* pop = nullptr);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
   // Notifies keyspace listeners, and serves any blocked clients woken by the record. Call this
   // after each command, transaction or script. `cause` is the batch that proposed the record, or

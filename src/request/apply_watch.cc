@@ -20,6 +20,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/memory_usage.h"
+#include "base/runtime/runtime.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/script_call.h"
 #include "storage/fs/filesystem.h"
@@ -29,6 +30,7 @@ namespace {
 
 // A thread can fill about 50 MB of new memory between two samples.
 constexpr int64_t kLookMs = 25;
+constexpr int64_t kIdleLookMs = 50;  // Applies while the last look found the applier idle.
 // A record is marked in advance once it has run this long, or has grown the process by this much.
 constexpr int64_t kSlowMs = 200;
 constexpr uint64_t kGrownBytes = 16 << 20;
@@ -38,7 +40,7 @@ constexpr int64_t kStallLogIntervalMsMax = 60'000;
 // times higher while the record may be waiting for the disk.
 constexpr int64_t kBlockedMsMax = 10'000;
 constexpr int64_t kDiskWaitFactor = 30;
-constexpr int64_t kLooksPerFileRetry = 5000 / kLookMs;
+constexpr int64_t kLooksPerFileRetry = 5000 / kIdleLookMs;
 constexpr uint32_t kDoublingsMax = 10;
 
 // No correct record needs more memory than the sum of these allowances, apart from the buffers of
@@ -255,7 +257,7 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     sigaction(VerdictSignal(), &action, nullptr);
   });
 
-  if (const Status s = thread_.StartLoop("kiwi-watch", [this] { Run(); }); !s.ok())
+  if (const Status s = thread_.StartLoop([this] { Run(); }); !s.ok())
     KIWI_LOG(kWarn, "cannot watch for commands that hang error=\"{}\"", s.message());
 }
 
@@ -296,10 +298,8 @@ Status ApplyWatch::OpenAndSync() {
 
 bool ApplyWatch::Write(const raft::ApplyMark& mark, std::string_view command) const {
   if (fd_ < 0) return false;
-  // Only version 0.9 reads this flag, and it would take a kill with proof for a promise.
-  const bool proof = mark.kills == 0 && mark.bound == mark.position;
-  const uint8_t flags = (mark.stuck ? datadir::kMarkStuck : 0) | (proof ? datadir::kMarkProof : 0) |
-                        (replaying_ ? datadir::kMarkReplaying : 0);
+  const uint8_t flags =
+      (mark.stuck ? datadir::kMarkStuck : 0) | (replaying_ ? datadir::kMarkReplaying : 0);
   datadir::MarkedCommandName name{};
   if (mark.names_record()) command.copy(name.data(), name.size());
   const MarkBytes bytes(disk_id_, mark.position.index, mark.position.record, mark.term,
@@ -437,7 +437,8 @@ ApplyWatch::Sample ApplyWatch::TakeSample() const {
 void ApplyWatch::Run() {
   bool replaying = true;
   int64_t looks = 0;
-  for (Sample last; Pause();) {
+  bool idle = false;
+  for (Sample last; thread_.Sleep((idle ? kIdleLookMs : kLookMs) * 1ms);) {
     if (++looks % kLooksPerFileRetry == 0 && file_missing_) {
       MutexLock lock(file_mu_);
       (void)OpenAndSync();
@@ -449,7 +450,9 @@ void ApplyWatch::Run() {
       Write(rule_.idle, last_run_.command);
     }
     const Sample sample = TakeSample();
-    if (std::exchange(last, sample) == sample && sample.name != nullptr) Follow(sample);
+    const bool unchanged = std::exchange(last, sample) == sample;
+    idle = unchanged && sample.name == nullptr;
+    if (unchanged && !idle) Follow(sample);
   }
 }
 
@@ -460,7 +463,7 @@ void ApplyWatch::Follow(const Sample& sample) {
   HangMeter meter(thread_clock_, Patience(sample));
   Probe probe;
   std::optional<bool> marked_as_kill;  // A shutdown turns the mark into that of a stop.
-  for (int64_t log_at_ms = kStallMs; Pause() && TakeSample() == sample;) {
+  for (int64_t log_at_ms = kStallMs; thread_.Sleep(kLookMs * 1ms) && TakeSample() == sample;) {
     const uint64_t data_bytes = probe.data_bytes;
     probe = probe_();
     probe.data_bytes = std::max(probe.data_bytes, data_bytes);  // The record may delete its input.
@@ -518,8 +521,6 @@ void ApplyWatch::Signal(const Sample& sample, Verdict verdict) {
   judged_index_ = sample.position.index;
   tgkill(getpid(), thread_id_, VerdictSignal());
 }
-
-bool ApplyWatch::Pause() { return thread_.Sleep(std::chrono::milliseconds(kLookMs)); }
 
 void ApplyWatch::SetStall(std::optional<Stall> stall) {
   MutexLock lock(mu_);

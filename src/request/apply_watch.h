@@ -29,8 +29,8 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "datadir/apply_mark.h"
 #include "raft/node/poison_tracker.h"
 
@@ -143,8 +143,6 @@ class ApplyWatch {
                       uint64_t grown_bytes) const KIWI_EXCLUDES(file_mu_);
   // Makes the applying thread act on the verdict, if it is still in the record.
   void Signal(const Sample& sample, Verdict verdict);
-  // Sleeps until the next sample. Returns false if the thread must stop.
-  bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
   // Stores rule_.idle durably, or else removes the mark file unless it holds a promise.
   Status StoreIdle() KIWI_REQUIRES(file_mu_);
@@ -162,7 +160,7 @@ class ApplyWatch {
   std::function<Probe()> probe_;
   std::vector<std::string> restart_args_;
   std::vector<char*> restart_argv_;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-watch"};
   std::atomic<bool> restarts_{false};
 
   // Written by the applying thread.

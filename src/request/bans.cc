@@ -43,8 +43,8 @@ uint64_t HashCalls(LoggedCalls calls) {
   return hash;
 }
 
-// Applies _void, the logged decision to skip a poison record. Nothing is left to do here, because
-// nodes act on the decision earlier, when they scan the log ahead of the applier.
+// Applies _skip-poison, the logged decision to skip a poison record. Nothing is left to do here,
+// because nodes act on the decision earlier, when they scan the log ahead of the applier.
 void ApplyPoisonSkip(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {
@@ -56,7 +56,7 @@ void ApplyUnban(Context& ctx) {
 }
 
 constexpr CommandSpec kBanCommands[] = {
-    Spec("_void", ApplyPoisonSkip, -2, kWrite | kFast | kInternal, kNoKeys,
+    Spec("_skip-poison", ApplyPoisonSkip, -2, kWrite | kFast | kInternal, kNoKeys,
          {"", "7.0.0", "O(1)", "Makes all nodes skip an earlier record."}),
     Spec(kUnbanCommand, ApplyUnban, 2, kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "7.0.0", "O(1)", "Lifts the ban on a skipped poison record."}),

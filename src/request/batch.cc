@@ -66,7 +66,7 @@ SharedBytes Requests::ShareInput() const {
 void Pass::Begin() {
   begin = applied = small_end = next;
   attached_reads = small_calls = 0;
-  slow = found_nothing = retry_keys = false;
+  slow = found_nothing = false;
   encoded.clear();
   removals.clear();
   side.clear();
@@ -74,13 +74,13 @@ void Pass::Begin() {
 
 void Pass::Clear() {
   begin = next = applied = small_end = attached_reads = small_calls = 0;
-  slow = found_nothing = retry_keys = false;
+  slow = found_nothing = false;
   ClearBounded(&encoded);
   if (!spliced.empty()) spliced = {};
   ClearBounded(&side);
   removals.clear();
   needs_worker = reads_refused = awaited_replicas = met_handover = false;
-  given_up_slots_version = 0;
+  awaited_slots_version = 0;
   read_grant = ReadGrant::kNone;
   login_wait = LoginWait::kNone;
 }
@@ -91,7 +91,7 @@ void Batch::Reset() {
   pass.Clear();
   wait = {};
   large_args.reset();
-  lookup.reset();
+  finish_lookup = nullptr;
   detached.reset();
   ClearBounded(&outcome.replies);
   outcome.shared.Clear();
@@ -116,8 +116,9 @@ void Batch::NoteError(std::string_view error) const {
   span->error_type = error.substr(0, std::min(error.find_first_of(" \r\n"), kCodeBytesMax));
 }
 
-std::string* Batch::NextRecord() {
+std::string* Batch::NextRecord(keyspace::StripeSet stripes) {
   if (!has_pending_writes()) BeginRecords(session_.user().digest);
+  pass.stripes.Merge(stripes);
   return &pass.encoded;
 }
 
@@ -125,20 +126,34 @@ void Batch::BeginRecords(uint64_t user_digest) {
   pass.user_digest = user_digest;
   pass.encoded.clear();
   pass.spliced.Clear();
+  pass.stripes = {};
   raft::AppendGuard(
       {.user = session_.user().name, .digest = GuardDigest(user_digest, pass.slots_version)},
       &pass.encoded);
 }
 
 void Batch::AppendWrite(const Request& request) {
-  raft::AppendCommand(static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord(),
-                      &pass.spliced);
+  // A command that is logged in another form, such as a script, may change more than its keys.
+  const commands::Command& command = *request.command;
+  keyspace::StripeSet stripes = keyspace::StripeSet::All();
+  if (command.Is(commands::Special::kPublish)) {
+    stripes = StripesOfCall(command, ArgsOf(request), request.hashed_key());
+  } else if (request.logged_args.empty() && IsDataWrite(command)) {
+    stripes = StripesOrAll(command, ArgsOf(request), request.hashed_key());
+  }
+  raft::AppendCommand(
+      static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord(stripes), &pass.spliced,
+      wait.request == pass.begin && &request == &requests[pass.begin] ? wait.logged
+                                                                      : raft::Waiter());
 }
 
 void Batch::AppendRemovals() {
   std::array<std::string_view, 2> args;
   for (const Removal& removal : pass.removals) {
-    raft::AppendCommand(static_cast<uint64_t>(removal.db), removal.Args(&args), NextRecord());
+    keyspace::StripeSet stripes;
+    if (!removal.time_only) stripes.AddKey(removal.key);
+    raft::AppendCommand(static_cast<uint64_t>(removal.db), removal.Args(&args),
+                        NextRecord(stripes));
   }
 }
 
@@ -168,11 +183,20 @@ Step Batch::LeaveToApplier(Request& request, RequestState state) {
 }
 
 Step Batch::LogWrite(Request& request) {
+  if (next_blocks()) {
+    const int64_t left_ms = (wait.deadline_ns - SystemClock().MonotonicNs()) / kNsPerMs;
+    wait.logged = {.id = session_.id(),
+                   .timeout_ms = wait.deadline_ns == 0
+                                     ? 0
+                                     : static_cast<uint64_t>(std::max<int64_t>(1, left_ms))};
+  }
   AppendWrite(request);
   pass.slow |= !IsFast(*request.command, ArgsOf(request));
   LeaveToApplier(request, RequestState::kWrite);
   // A blocking command may find nothing and wait again, so it must be the last request of its pass.
-  return next_blocks() ? EndPassAfterRequest() : Step::kDone;
+  if (!next_blocks()) return Step::kDone;
+  wait.tried_late = wait.end() == WaitEnd::kTimeout;
+  return EndPassAfterRequest();
 }
 
 // Decides whether CLIENT REPLY drops the request's reply. The decision is made only once, even if

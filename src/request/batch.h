@@ -4,125 +4,63 @@
 // --- passes ---
 //
 // A batch is executed in passes. A pass goes through the requests in order. It answers a request at
-// once if it can, and encodes writes for the log. A read that follows a write of the same
-// pass is "attached": the applier runs it at that write's log position, and defers the reply if it
-// is long. A short script that cannot write is attached too. The replies of a pass are sent before
-// the next pass begins.
-//
-// A pass ends before the last request if, for example:
-//   - A slow request that cannot defer its work, such as KEYS, must see the pass's writes.
-//   - The replies have grown too large.
-//   - A read finds a key that has expired since the last entry (keyspace/due_keys.h). The read
-//     runs in the next pass, after the key is deleted.
+// once if it can, and encodes writes for the log. A read that follows a write of the same pass is
+// "attached": the applier runs it at that write's log position, and defers the reply if it is long.
+// A short script that cannot write is attached too. The replies of a pass are sent before the next
+// pass begins. A pass ends early if its replies grow too large, or if the next request must see the
+// pass's writes and cannot be attached, such as KEYS.
 //
 // No other client's write can come between the requests of a pass. So a WATCH that follows a write
 // is "elided": it registers no keys. This holds only if the same pass reaches the EXEC, DISCARD or
-// UNWATCH without another write. Otherwise the pass is rewound to end before the WATCH, and the
-// next pass runs the WATCH normally.
+// UNWATCH without another write. Otherwise the pass is rewound to end before the WATCH.
 //
 // --- states ---
 //
-// A batch has one owner at a time, and only the owner may touch it. No field stores the state; it
-// follows from who the owner is. After handing the batch on, the old owner must not touch it,
-// because another thread may be running it already. One trip from IDLE back to IDLE is a pass.
-// Below, a function that is named without a class belongs to BatchRunner.
+// A batch has one owner at a time, and only the owner may touch it. The state follows from who that
+// is. After handing the batch on, the old owner must not touch it, because another thread may be
+// running it already. One trip from IDLE back to IDLE is a pass. Below, a function that is named
+// without a class belongs to BatchRunner.
 //
-//     +-----------------> IDLE ----- Session::Submit, during CLIENT PAUSE -----> PAUSED
-//     |                    |                                                       |
-//     |                    | Session::Submit                     Session::Resubmit |
-//     |                    |<------------------------------------------------------+
-//     | Session::          v
-//     | RunOnLoop        QUEUED <-------------- Dispatcher::Resume ---------------+
-//     |                    |                                                      |
+//     +-----------------> IDLE
+//     | Session::          | Session::Submit, unless CLIENT PAUSE holds the batch
+//     | RunOnLoop          v
+//     |                  QUEUED <-------------- Dispatcher::Resume ---------------+
 //     |                    | ClientBatch::Run                                     |
 //     |        Complete    v                                                      |
 //  RETURNING <--------- RUNNING ------- RunPass, if a request must wait ------> PARKED
-//     ^                    |                                                     |  ^
-//     |                    | Propose                                             |  |
+//     ^                    | Propose                                             |  ^
 //     |                    v                                                     |  |
 //     +--- OnFailed --- PROPOSED <------- RunWoken, for a blocked client --------+  |
-//     |                    |  ^                                                     |
-//     |          Applier:: |  | OnSkipped, if the guard has failed                  |
-//     |         ApplyBatch v  |                                                     |
+//     |          Applier:: |  ^                                                     |
+//     |         ApplyBatch v  | OnSkipped, if the guard has failed                  |
 //     +--- OnApplied -- APPLYING -- OnApplied, if a blocking command found nothing -+
-//     |                    |
-//     |                    | OnApplied, if the writes have woken blocked clients
-//     |                    v
-//     +--- Complete ----- HELD
 //
 //   state      owner                 thread
 //   IDLE       the session           The session's loop, which sends replies and parses requests.
-//   PAUSED     the session           The session's loop.
 //   QUEUED     the priority channel  None. The batch may have to wait for room in its queue.
 //   RUNNING    the batch runner      A worker, or any net loop if the batch is fast.
 //   PARKED     one of these:         None. The batch waits for:
 //                Node::AwaitRead       this node's data to become fresh enough
 //                BlockedClients        a key, as in BLPOP
-//                ReplicaWaits          other nodes, as in WAIT
-//                SlotWaits             the end of a slot's handover
-//                PeerCalls             other nodes' answers to a lookup, as for EVALSHA
-//                Upload                its large arguments to be logged
-//                a DetachedCall        whatever its handler has named, as in FT.SEARCH
+//                ParkedBatches         anything else (Batch::Park)
 //   PROPOSED   the Raft node         None. If the proposal fails, OnFailed runs on any thread.
 //   APPLYING   the applier           The holder of the apply lock, which may change midway.
-//   HELD       Pass::held_reply      None. The last woken client to finish releases the batch.
-//   RETURNING  the session's loop    None. The batch is in the loop's task queue. It skips this
-//                                    state if Complete already runs on that loop.
+//   RETURNING  the session's loop    None. The replies may first wait for the clients that the pass
+//                                    has woken (Pass::held_reply), or for other nodes.
 //
-// The diagram leaves out these less common transitions:
-//
-//   RUNNING  -> QUEUED     RunPass, if a request needs a worker (Step::kMoveToWorker).
-//   RUNNING  -> QUEUED     Complete, if a worker must first write deferred replies. The same detour
-//                          applies to all other arrows into RETURNING.
-//   RUNNING  -> PARKED     Complete, if the replies wait for other nodes, as for SUBSCRIBE.
-//                          PeerCalls then calls Complete again. This too applies to all arrows
-//                          into RETURNING.
-//   PARKED   -> RETURNING  RunWoken, if it rejects the command.
-//   APPLYING -> PARKED     OnSkipped, if a slot is being handed over (Pass::skipped).
-//   APPLYING -> QUEUED     OnApplied or OnSkipped, if a blocking command must start over.
-//   PROPOSED -> QUEUED     OnFailed, if no leader has taken the command of a blocked client.
-//   QUEUED   -> IDLE       Dispatcher::Withdraw, if the client leaves while its queue is full.
-//   PARKED   -> IDLE       BlockedClients::Withdraw, if a blocked client moves to another loop.
-//   PAUSED   -> IDLE       Session::LeavePause, if the client leaves or moves to another loop.
+// A batch is also queued again if it needs a worker, as for deferred replies, or if a blocking
+// command must start over. Its session may withdraw it from a full queue or from BlockedClients.
 //
 // Unless its records were skipped, a batch has no unapplied writes when it is parked or moves to a
 // worker. So RunPass can simply call Batch::BeginPass again and continue at `pass.next`. The
 // replies so far stay in `outcome`.
-//
-// --- when the fields are meaningful ---
-//
-//   requests, trace_id     From Session::Pump until Batch::Reset, which precedes the next parsing.
-//   span                   From Session::Pump until the last reply is sent.
-//   submission             From Session::Submit until Session::RunOnLoop.
-//   watched                Like `submission`, but it stays with the session's loop in every state.
-//   pass.begin, next       Always. The requests before `begin` have been answered.
-//   pass.encoded, side,    Built in RUNNING or by RunWoken, and read in PROPOSED and APPLYING.
-//     removals, slow       They are stale afterwards, until Batch::BeginPass clears them.
-//   pass.user_digest,      As long as `encoded`, whose guard they describe. Reads and SlotWaits
-//     slots_version        also compare `slots_version` with the current version.
-//   pass.attached_reads,   RUNNING only.
-//     small_calls, small_end
-//   pass.applied,          APPLYING only.
-//     found_nothing, retry_keys
-//   pass.timer             RUNNING and APPLYING, each of which restarts it.
-//   pass.skipped           PARKED in SlotWaits, and QUEUED after that. RunPass then proposes the
-//                          same requests again instead of beginning a pass.
-//   pass.reservation       From RUNNING until Complete, or until a blocking command starts over.
-//   pass.held_reply        APPLYING for the writer; PROPOSED and APPLYING for a woken client.
-//   pass.needs_worker      Across passes, until Batch::Reset. So are the later fields of Pass,
-//                          except that `awaited_replicas` ends with its WAIT.
-//   wait                   From BlockingController::AwaitKeys until its request is answered.
-//   lookup                 From PeerLookups::Ask until its request runs again.
-//   detached               From the first run of a detached call until its request is answered.
-//   large_args             From BeginUpload until its request is answered.
-//   outcome                Filled in RUNNING and APPLYING or by OnFailed, and sent in IDLE.
-//                          While `deferred` is pending, a trip only writes more of that reply.
 #pragma once
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -131,6 +69,7 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/runtime/future.h"
 #include "base/scheduler/priority.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/splices.h"
@@ -312,8 +251,10 @@ class BlockedWait {
   // Set before the command waits for the first time.
   size_t request = kNoRequest;  // The index of the blocking request in the batch.
   int64_t deadline_ns = 0;      // Monotonic, or 0 for no timeout.
-  int64_t alarm_ns = 0;  // The deadline, or an earlier time at which to check the keys again.
-  bool paused = false;   // The command could run, but CLIENT PAUSE is holding it back.
+  int64_t alarm_ns = 0;     // The deadline, or an earlier time at which to check the keys again.
+  bool paused = false;      // The command could run, but CLIENT PAUSE is holding it back.
+  bool tried_late = false;  // It has tried to pop after its timeout.
+  raft::Waiter logged;      // For the record of its next pop.
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }
@@ -324,6 +265,8 @@ class BlockedWait {
   WaitEnd end_ = WaitEnd::kNone;
   // The queue that woke the client. Set until the woken command ends.
   BlockedQueue* queue_ = nullptr;
+  size_t demand_ = 0;       // The elements that it may take from there.
+  bool withdrawn_ = false;  // It keeps its place while it moves to another loop.
 };
 
 class Batch;
@@ -341,19 +284,18 @@ enum class Step : uint8_t {
   kDone,          // The request is answered, or the applier will answer it.
   kEndPass,       // The pass's writes must be applied and its replies sent first.
   kAwaitRead,     // This node's data must become fresh enough first.
-  kAwaitSlots,    // The slot states must change first.
   kMoveToWorker,  // The request needs a thread that may block.
-  kUpload,        // The request's large arguments must be logged first.
-  kSuspend,       // The handler of a detached call has asked to wait.
-  kBlocked,       // The client waits, and another thread may own the batch already.
+  kPark,          // The request waits for an event (Batch::Park).
+  kBlocked,       // The client waits for a key, and another thread may own the batch already.
 };
 
 // The grounds on which a batch may read this node's data:
 //   - kNone: the batch may not read yet.
 //   - kWeak: the connection accepts stale data.
+//   - kFollowerLease: a follower's lease has covered the last read, and only that one.
 //   - kQuorum, kLease: a quorum or the leader's lease has proven that the data include all
 //     acknowledged writes.
-enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
+enum class ReadGrant : uint8_t { kNone, kWeak, kFollowerLease, kQuorum, kLease };
 
 // Whether the batch is waiting for its provisional login to be confirmed. If the wait fails, the
 // batch continues with the login unconfirmed (admission.h).
@@ -386,17 +328,17 @@ struct Pass {
   bool slow = false;  // Applying the pass may take long.
   // Set by the applier if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // Set by the applier if a woken client's pop failed, perhaps because a key has changed its type.
-  // The command then checks all its keys again before it fails or blocks.
-  bool retry_keys = false;
   std::string encoded;  // The records for the log.
   Splices spliced;      // Large arguments that belong into `encoded`. BeginRecords clears them.
+  keyspace::StripeSet stripes;  // The stripes that the records lock.
   std::string side;  // Replies held back until the earlier writes of the pass have been answered.
   uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
   // The version of the slot states just before the pass's first request was admitted. All nodes
   // skip the pass's records if the version has changed by the time they are applied.
   uint64_t slots_version = 0;
-  bool skipped = false;  // The guard failed, so the records must be proposed again.
+  // The guard failed while a slot was being handed over. Once the batch is resumed, RunPass
+  // proposes the same requests again instead of beginning a pass.
+  bool skipped = false;
   // Expired keys that must be removed before the next request runs. The records that remove them
   // come last in the pass.
   std::vector<Removal> removals;
@@ -425,10 +367,10 @@ struct Pass {
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
   bool met_handover = false;      // A request has had to wait for a slot handover.
-  // The value of slots_version when a wait for a slot handover last failed.
-  uint64_t given_up_slots_version = 0;
+  // The value of slots_version when the batch last waited for a slot handover.
+  uint64_t awaited_slots_version = 0;
 
-  bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
+  bool gave_up_on_slots() const { return awaited_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
   void Clear();  // Resets the state for the next batch.
 };
@@ -458,16 +400,23 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   Requests requests;
   TraceId trace_id;      // Null unless the batch is traced or sampled for a span.
   Span* span = nullptr;  // Null unless the batch has a span, which BatchTracer owns.
-  WatchedBatch watched;  // The batch's link in the circuit breaker's watch list.
+  // The batch's link in the circuit breaker's watch list. Only the session's loop uses it.
+  WatchedBatch watched;
   Submission submission;
   Pass pass;
   BlockedWait wait;  // The wait of the next request, if it blocks.
   // The large arguments of the request at `large_request`, or null.
   std::shared_ptr<LargeArgs> large_args;
   size_t large_request = 0;
-  std::shared_ptr<peers::Call> lookup;             // The latest call of PeerLookups, or null.
+  // Set by PeerLookups while the next request waits for other nodes. It uses their replies.
+  std::function<std::optional<Step>()> finish_lookup;
   std::optional<commands::DetachedCall> detached;  // Set while the next request runs detached.
   PassOutcome outcome;
+  struct Parking {
+    runtime::Future<Status> event;
+    std::optional<runtime::Deadline> deadline;
+  };
+  std::optional<Parking> parking;  // Set from Park until the runner hands the batch on.
 
   // Empties the batch. The session calls this before it parses the next requests.
   void Reset();
@@ -477,9 +426,9 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Reports a failed request to the span of the batch, if there is one.
   void NoteError(std::string_view error) const;
   bool has_pending_writes() const { return !pass.encoded.empty(); }
-  // Returns the buffer to which the pass's next record must be appended. If the buffer is empty,
-  // first writes a guard for the session's ACL user.
-  std::string* NextRecord();
+  // Returns the buffer to which the pass's next record must be appended, which locks `stripes`. If
+  // the buffer is empty, first writes a guard for the session's ACL user.
+  std::string* NextRecord(keyspace::StripeSet stripes);
   // Discards the pass's records and writes a new guard. The guard holds only while the ACL user's
   // digest is `user_digest` and the slot states are at version pass.slots_version.
   void BeginRecords(uint64_t user_digest);
@@ -528,6 +477,16 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   Step EndPassAfterRequest();
   // Moves the batch to a worker thread. If the pass has pending writes, they are applied first.
   Step MoveToWorker();
+  // Lets the request wait without a thread until `event` completes, and then run again. The pass
+  // must have no pending writes.
+  //
+  // With a deadline, the wait also ends when that expires, the client leaves or is unblocked, or
+  // the server stops. The event is then cancelled, so its work must not refer to the batch. Without
+  // a deadline it may, but it must end by itself within a bounded time, also at a shutdown.
+  Step Park(runtime::Future<Status> event, std::optional<runtime::Deadline> deadline = {}) {
+    parking = {std::move(event), deadline};
+    return Step::kPark;
+  }
   // Ends the pass with records that remove keys.
   Step RemoveFirst(std::vector<Removal> removals);
   // Ends the pass with a no-op record, so that the next request runs after all earlier entries are
@@ -553,6 +512,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   }
   scheduler::Priority priority() const final { return requests.priority(); }
   bool slow() const final { return pass.slow; }
+  raft::Stripes stripes() const final { return pass.stripes.bits(); }
   uint64_t growth() const final { return pass.reservation.growth; }
   raft::LogTimes* log_times() final { return outcome.times.sampled ? &outcome.times.log : nullptr; }
   raft::EntryTrace trace() const final {

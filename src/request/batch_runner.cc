@@ -40,6 +40,15 @@ bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
 }
 
+// Returns true if nothing is lost with the replies so far, as it would be with those of pops.
+bool HasOnlyRead(const Batch& batch) {
+  for (size_t i = 0; i < batch.pass.next; ++i) {
+    const Command* const command = batch.requests[i].command;
+    if (command != nullptr && !command->Is(commands::kReadOnly)) return false;
+  }
+  return true;
+}
+
 // Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
 bool LogsBlockingCommand(const Batch& batch) {
   return batch.wait.request == batch.pass.begin &&
@@ -114,16 +123,6 @@ commands::DetachedCall BeginDetachedCall(const Batch& batch) {
           .abandoned = abandoned};
 }
 
-void SuspendDetachedCall(Batch& batch, Dispatcher& dispatcher) {
-  // A blocked client is sent its push messages, which must not overtake earlier replies.
-  batch.session().record->SetFlag(connection::ClientRecord::kBlocked,
-                                  batch.outcome.replies.empty());
-  std::exchange(batch.detached->suspend, nullptr)([&batch, &dispatcher] {
-    batch.session().record->SetFlag(connection::ClientRecord::kBlocked, false);
-    dispatcher.Resume(batch);
-  });
-}
-
 }  // namespace
 
 // --- ClientBatch ---
@@ -194,33 +193,27 @@ void BatchRunner::RunPass(Batch& batch) {
   TraceScope trace(batch.trace_id);
   const Transaction& transaction = batch.session().multi;
   size_t prefetched = batch.pass.next;
-  auto wakes = BlockingController::Wakes::kNobody;
   while (!batch.finished()) {
     if (batch.pass.next == prefetched) prefetched = path_.reads.Prefetch(batch, prefetched);
     Request& request = batch.requests[batch.pass.next];
     if (path_.dispatcher.Holds(batch)) break;
     if (transaction.elided_watch && !MayFollowElidedWatch(batch.session(), request)) break;
-    if (path_.blocking.MaySeeElements(batch, request, wakes)) break;
 
     const Step step = Execute(batch, request);
     if (step == Step::kEndPass) break;
     if (step == Step::kBlocked) return;
     KIWI_DCHECK(step == Step::kDone || !batch.has_pending_writes(),
                 "a pass must not wait while it has pending writes");
-    if (step == Step::kAwaitSlots) return path_.slot_waits.Add(batch);
-    if (step == Step::kUpload)
-      return Upload::Begin(path_.node, path_.memory.budget(), path_.dispatcher, batch);
-    if (step == Step::kSuspend) return SuspendDetachedCall(batch, path_.dispatcher);
+    if (step == Step::kPark) return path_.parked.Add(batch);
     if (step == Step::kMoveToWorker) return path_.dispatcher.Resume(batch);
     if (step == Step::kAwaitRead) {
       if (batch.trace_id != nullptr)
         KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
-      return path_.node.AwaitRead(&batch);
+      return FailsFast(batch, batch.pass.next) ? batch.ReadRefused() : path_.node.AwaitRead(&batch);
     }
 
     Advance(batch);
     if (batch.finished() || IsPassFull(batch, begin_ticks)) break;
-    wakes = std::max(wakes, path_.blocking.MayWake(batch, request));
   }
   trace.End();  // Writing the log serves other batches too, so it is not traced.
 
@@ -260,12 +253,16 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   // Wait for whatever the command needs. PING or MULTI need not wait for the earlier writes of
   // their pipeline, unless a monitor would see them out of order.
   if (batch.has_pending_writes() && path_.recorder.monitored() &&
-      !command.Is(commands::kWrite | commands::kReadOnly)) {
+      !command.Is(commands::kWrite | commands::kReadOnly) &&
+      !command.Is(commands::Special::kPublish)) {
     return Step::kEndPass;
   }
   if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
       command.Is(commands::Special::kMigrate) || command.spec->detached) {
     if (const auto step = path_.admission.AdmitRead(batch, request)) return *step;
+  }
+  if (command.Is(commands::Special::kSubscribe)) {
+    if (const auto step = path_.admission.AdmitSubscription(batch, request)) return *step;
   }
   if (command.Is(commands::kBlocking)) {
     if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
@@ -290,6 +287,10 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
     return ExecuteWrite(batch, request);
   }
   if (command.Is(commands::kReadOnly)) return path_.reads.Execute(batch, request);
+  if (command.Is(commands::Special::kPublish) && path_.admission.LogsMessages(batch)) {
+    if (const std::optional<Step> step = path_.admission.AdmitMessage(batch, request)) return *step;
+    return ExecuteWrite(batch, request);
+  }
   return ExecuteLocally(batch, request);
 }
 
@@ -322,10 +323,10 @@ std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& reques
   large->keeps_input = path_.recorder.monitored();
   batch.large_args = std::move(large);
   batch.large_request = batch.pass.next;
-  return Step::kUpload;
+  return batch.Park(Upload::Begin(path_.node, path_.memory.budget(), batch));
 }
 
-// Continues a write for which BeginUpload returned kUpload.
+// Continues a write whose upload has ended.
 Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
   const LargeArgs& large = *batch.large_args;
   if (!large.error.empty()) return path_.recorder.Reject(batch, request, large.error);
@@ -431,7 +432,17 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
 
 void BatchRunner::Propose(Batch& batch) {
   raft::SealGuard(&batch.pass.encoded, batch.pass.spliced.bytes());
-  path_.node.Propose(&batch);
+  FailsFast(batch, batch.pass.begin) ? batch.Failed(raft::ProposalError::kNotLeader)
+                                     : path_.node.Propose(&batch);
+}
+
+// A blocking command always waits for a leader, or a worker would spin.
+bool BatchRunner::FailsFast(const Batch& batch, size_t index) const {
+  if (!path_.node.driver().fails_fast()) [[likely]]
+    return false;
+  const Request& request = batch.requests[index];
+  return request.command == nullptr || !request.command->Is(commands::kBlocking) ||
+         !request.command->spec->blocking->timeout_ms(batch.ArgsOf(request));
 }
 
 void BatchRunner::ProposeFromApplier(Batch& batch) {
@@ -448,7 +459,7 @@ void BatchRunner::OnApplied(Batch& batch) {
   batch.pass.held_reply.reset();
   path_.memory.Release(batch);
   --batch.pass.next;
-  batch.pass.retry_keys ? path_.dispatcher.Resume(batch) : path_.blocking.WaitAgain(batch);
+  path_.blocked.Add(batch);
 }
 
 void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
@@ -468,7 +479,8 @@ void BatchRunner::ProposeAgain(Batch& batch) {
     // the client whose write woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
-    return path_.slot_waits.Add(batch);
+    path_.admission.ParkForSlots(batch);
+    return path_.parked.Add(batch);
   }
 
   // Propose the raft::Guard even if every write is rejected. The batch must still go through the
@@ -599,15 +611,17 @@ void BatchRunner::CompleteUnlessHeld(Batch& batch) {
 // Makes the replies of the pass wait until the other nodes have answered its commands and count its
 // subscriptions. Returns true if that has transferred ownership of `batch`.
 bool BatchRunner::AwaitPeers(Batch& batch) {
-  auto& calls = batch.session().peer_calls();
+  auto& holds = batch.session().reply_holds();
   if (batch.session().subscriptions().TakeChanged() && path_.peers.any()) [[unlikely]] {
     path_.pubsub.TellChangesNow();
-    calls.push_back(path_.peers.Ping(kShortPeerWaitMs));
+    holds.push_back(path_.peers.CallAll(peers::kPing).ended);
   }
-  while (!calls.empty()) {
-    const std::shared_ptr<peers::Call> call = std::move(calls.back());
-    calls.pop_back();
-    if (path_.peers.Await(*call, [this, &batch] { Complete(batch); })) return true;
+  while (!holds.empty()) {
+    runtime::Future<Status> hold = std::move(holds.back());
+    holds.pop_back();
+    if (hold.ready()) continue;
+    hold.OnReady([this, &batch](const Status&) { Complete(batch); });
+    return true;
   }
   return false;
 }
@@ -616,7 +630,12 @@ void BatchRunner::Complete(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   path_.memory.Release(batch);
   if (AwaitPeers(batch)) return;
-  if (outcome.deferred.pending()) {
+  // Many clients may be building large replies by turns, long before any session sees one.
+  path_.pressure.NoteReplies(outcome.replies.size());
+  if (path_.pressure.Sheds(outcome.replies.size()) && HasOnlyRead(batch)) [[unlikely]] {
+    std::string().swap(outcome.replies);
+    batch.session().NoteExceeded(ClientLimit::kContainer);
+  } else if (outcome.deferred.pending()) {
     batch.pass.needs_worker = true;
     // Once a full portion of the deferred reply is ready, return to the session, which sends it and
     // resubmits the batch for the next portion. Until then, a worker keeps writing.

@@ -53,6 +53,7 @@ class BatchRunner {
   bool IsSharded() const;
   void LogAgain(Batch& batch, Request& request);
   void Propose(Batch& batch);
+  bool FailsFast(const Batch& batch, size_t index) const;
   void ProposeFromApplier(Batch& batch);
   void Advance(Batch& batch);
   bool AwaitPeers(Batch& batch);

@@ -1,7 +1,6 @@
 #include "request/blocking.h"
 
 #include <algorithm>
-#include <chrono>
 #include <optional>
 #include <string>
 #include <utility>
@@ -10,11 +9,9 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/numbers.h"
-#include "base/thread.h"
 #include "commands/core/args.h"
 #include "commands/core/blocking.h"
 #include "commands/core/cluster_mode.h"
-#include "commands/core/once_call.h"
 #include "keyspace/slot_states.h"
 #include "request/batch.h"
 #include "request/session_state.h"
@@ -24,15 +21,57 @@ namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
-using commands::Group;
 using resp::ReplyWriter;
 
 // --- waiting for keys ---
 
-BlockedClients::BlockedClients(keyspace::Keyspace* keyspace, Clock* clock, Dispatcher* dispatcher)
-    : keyspace_(keyspace), clock_(clock), dispatcher_(dispatcher) {}
+namespace {
 
-BlockedClients::~BlockedClients() { Stop(); }
+// Turns are dropped once their elements have lain untaken for this long.
+constexpr int64_t kYieldNs = 100 * kNsPerMs;
+// Limits for the turns of clients that have gone, which other nodes cannot tell.
+constexpr size_t kTurnsMax = 4096;
+constexpr size_t kTurnBytesMax = 4096;
+constexpr uint64_t kTurnMsMax = 60'000;
+// Stands for all elements. Sums of it do not overflow.
+constexpr size_t kDemandMax = size_t{1} << 32;
+
+// Returns the keys for which the call waits.
+std::vector<std::string_view> AwaitedKeys(const Command& command, Args args) {
+  std::vector<int> positions;
+  commands::CommandTable::KeyPositions(command, args, &positions);
+  if (command.spec->blocking->first_key_only && !positions.empty()) positions.resize(1);
+  std::vector<std::string_view> keys;
+  keys.reserve(positions.size());
+  for (const int i : positions) keys.push_back(args[static_cast<size_t>(i)]);
+  return keys;
+}
+
+std::string QueueName(const commands::Blocking& blocking, Args args) {
+  return blocking.queue == nullptr ? std::string() : blocking.queue(args);
+}
+
+// Returns 0 for a call that only reads.
+size_t DemandOf(const Command& command, Args args) {
+  if (!command.Is(commands::kWrite)) return 0;
+  const auto demand = command.spec->blocking->demand;
+  const size_t count = demand == nullptr ? 1 : demand(args);
+  return count == 0 ? kDemandMax : std::min(count, kDemandMax);
+}
+
+size_t ServableOf(const commands::Blocking& blocking, const keyspace::Object* object,
+                  std::string_view name) {
+  return object != nullptr && object->type() == blocking.type ? blocking.servable(*object, name)
+                                                              : 0;
+}
+
+}  // namespace
+
+BlockedClients::BlockedClients(keyspace::Keyspace* keyspace, runtime::Runtime* runtime,
+                               Dispatcher* dispatcher)
+    : keyspace_(keyspace), runtime_(*runtime), dispatcher_(dispatcher) {
+  runtime_.OnStop(runtime::Phase::kBeforeDrain, [this] { EndAll(); });
+}
 
 // --- waiting ---
 
@@ -40,11 +79,9 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   const Request& request = batch.requests[batch.pass.next];
   const commands::Args args = batch.ArgsOf(request);
   const commands::Blocking& blocking = *request.command->spec->blocking;
-  std::vector<int> positions;
-  KIWI_CHECK(commands::CommandTable::KeyPositions(*request.command, args, &positions),
-             "a command waits for keys that it does not name");
-  if (blocking.first_key_only) positions.resize(1);
-  const std::string name = blocking.queue == nullptr ? std::string() : blocking.queue(args);
+  const std::vector<std::string_view> keys = AwaitedKeys(*request.command, args);
+  KIWI_CHECK(!keys.empty(), "a command waits for keys that it does not name");
+  const std::string name = QueueName(blocking, args);
   const uint64_t id = batch.session().id();
   WaitEnd end = WaitEnd::kNone;
   {
@@ -53,37 +90,34 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
     batch.session().SetBlocked(true);
     // Check whether another thread has already ended the wait. That thread sets one of these flags
     // before it looks in waiters_, so either it finds the client there or we see the flag here.
-    if (stopping_) end = WaitEnd::kShutdown;
+    if (*runtime_.stopping()) end = WaitEnd::kShutdown;
     const SessionState& session = batch.session();
     if (session.closed() || session.input_ended() || session.record->killed())
       end = WaitEnd::kClosed;
     if (session.record->unblocked()) end = WaitEnd::kUnblocked;
-    if (batch.wait.alarm_ns != 0 && !thread_.joinable() &&
-        !StartThread("kiwi-blocked", &thread_, [this] { Thread(); }).ok()) {
-      end = WaitEnd::kTimeout;
-    }
-    if (batch.wait.queue_ != nullptr) {
-      DropIfIdle(EndTurn(batch));  // The key had nothing, so do not wake the next client.
-    }
+    // The next client could not use the key now either, so do not wake it.
+    if (batch.wait.queue_ != nullptr) DropIfIdle(Land(batch));
+    if (std::exchange(batch.wait.withdrawn_, false)) Take(id);
     if (end == WaitEnd::kNone) {
       if (batch.wait.place_ == 0) batch.wait.place_ = ++last_place_;
       Waiter& waiter = waiters_[id];
       waiter.batch = &batch;
-      for (const int i : positions) {
-        BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
-        if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
-        if (blocking.version == nullptr || db == nullptr) continue;
+      waiter.place = batch.wait.place_;
+      waiter.demand = DemandOf(*request.command, args);
+      for (const std::string_view key : keys) {
+        BlockedQueue& queue = QueueOf(request.db, key, blocking, name);
+        if (queue.clients.emplace(waiter.place, id).second) waiter.queues.push_back(&queue);
+        if (db == nullptr) continue;
+        const keyspace::Object* const object = db->FindNoTouch(key);
+        queue.servable = ServableOf(blocking, object, name);
+        if (queue.servable != 0 && waiter.demand != 0 && !batch.wait.paused) NoteYielding(queue);
         // Remember the key's current version, so that only a later change to the key wakes the
         // queue.
-        const keyspace::Object* const object = db->FindNoTouch(queue.key);
-        if (object != nullptr && object->type() == blocking.type) {
+        if (blocking.version != nullptr && queue.servable != 0)
           queue.version = blocking.version(*object);
-        }
       }
-      if (batch.wait.alarm_ns != 0) {
-        const auto added = deadlines_.emplace(batch.wait.alarm_ns, id).first;
-        if (added == deadlines_.begin()) changed_.NotifyAll();
-      }
+      if (batch.wait.alarm_ns != 0)
+        waiter.alarm = runtime_.At(batch.wait.alarm_ns, [this, id] { OnAlarm(id); });
       any_paused_ |= batch.wait.paused;
       ++count_;
       return;
@@ -93,49 +127,94 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
   dispatcher_->Resume(batch);
 }
 
-BlockedQueue& BlockedClients::QueueOf(int db, std::string_view key,
-                                      const commands::Blocking& blocking, const std::string& name) {
-  std::list<BlockedQueue>& of_key = queues_[db].try_emplace(std::string(key)).first->second;
-  for (BlockedQueue& queue : of_key) {
+bool BlockedClients::MustYield(Batch& batch, const BlockingCall& call) {
+  const commands::Blocking& blocking = *call.command.spec->blocking;
+  MutexLock lock(mu_);
+  const auto of_db = queues_.find(call.db.index());
+  if (of_db == queues_.end() || of_db->second.empty() || !call.command.Is(commands::kWrite) ||
+      batch.wait.queue_ != nullptr || !batch.WantsRetry() ||
+      (blocking.demand != nullptr && blocking.demand(call.args) == 0)) {
+    return false;
+  }
+  const std::string name = QueueName(blocking, call.args);
+  bool any = false;
+  for (const std::string_view key : AwaitedKeys(call.command, call.args)) {
+    // A call that is going to fail does not wait.
+    const keyspace::Object* const object = call.db.FindNoTouch(key);
+    if (object == nullptr ? blocking.needs_key : object->type() != blocking.type) return false;
+    const size_t servable = ServableOf(blocking, object, name);
+    if (servable == 0) continue;
+    const BlockedQueue* const queue = FindQueue(call.db.index(), key, blocking, name);
+    if (queue == nullptr || servable > DueBefore(*queue, batch, call.db.access().now_ms))
+      return false;
+    any = true;
+  }
+  return any;
+}
+
+size_t BlockedClients::DueBefore(const BlockedQueue& queue, const Batch& batch, int64_t now_ms) {
+  size_t due = queue.in_flight;
+  for (const BlockedQueue::Turn& turn : queue.turns) {
+    if (turn.client_id == batch.session().id()) return due;
+    if (turn.end_ms > now_ms) due += turn.demand;
+  }
+  // Only the first matters: while it waits, others are due whatever the key has.
+  const bool behind = !queue.clients.empty() &&
+                      (!batch.wait.waited() || queue.clients.begin()->first < batch.wait.place_);
+  return behind ? due + waiters_.at(queue.clients.begin()->second).demand : due;
+}
+
+BlockedQueue* BlockedClients::FindQueue(int db, std::string_view key,
+                                        const commands::Blocking& blocking,
+                                        const std::string& name) {
+  const auto of_db = queues_.find(db);
+  if (of_db == queues_.end()) return nullptr;
+  const auto of_key = of_db->second.find(key);
+  if (of_key == of_db->second.end()) return nullptr;
+  for (BlockedQueue& queue : of_key->second) {
     // Test `queue` rather than the name, because a named queue may have an empty name.
     const bool named = queue.blocking->queue != nullptr;
     if (queue.blocking->type == blocking.type && queue.name == name &&
         named == (blocking.queue != nullptr)) {
-      return queue;
+      return &queue;
     }
   }
-  return of_key.emplace_back(
+  return nullptr;
+}
+
+BlockedQueue& BlockedClients::QueueOf(int db, std::string_view key,
+                                      const commands::Blocking& blocking, const std::string& name) {
+  if (BlockedQueue* const queue = FindQueue(db, key, blocking, name)) return *queue;
+  return queues_[db][std::string(key)].emplace_back(
       BlockedQueue{.blocking = &blocking, .name = name, .db = db, .key = std::string(key)});
 }
 
-BlockedQueue& BlockedClients::EndTurn(Batch& batch) {
+BlockedQueue& BlockedClients::Land(Batch& batch) {
   BlockedQueue& queue = *std::exchange(batch.wait.queue_, nullptr);
-  --queue.in_flight;
+  queue.in_flight -= batch.wait.demand_;
   return queue;
 }
 
 void BlockedClients::DropIfIdle(BlockedQueue& queue) {
-  if (!queue.clients.empty() || queue.in_flight != 0 || queue.woken) return;
+  if (!queue.clients.empty() || !queue.turns.empty() || queue.in_flight != 0 || queue.woken) return;
   Queues& queues = queues_[queue.db];
   const auto of_key = queues.find(queue.key);
   of_key->second.remove_if([&](const BlockedQueue& other) { return &other == &queue; });
   if (of_key->second.empty()) queues.erase(of_key);
 }
 
-// Removes the client from all queues and returns its batch, or null if the client is not waiting.
+// Removes the client from all queues and returns its batch, or null if that is not here.
 Batch* BlockedClients::Take(uint64_t client_id) {
-  const auto found = waiters_.find(client_id);
-  if (found == waiters_.end()) return nullptr;
-  Batch* const batch = found->second.batch;
-  const std::vector<BlockedQueue*> queues = std::move(found->second.queues);
-  waiters_.erase(found);
-  deadlines_.erase({batch->wait.alarm_ns, client_id});
-  for (BlockedQueue* const queue : queues) {
-    queue->clients.erase(batch->wait.place_);
+  const auto found = waiters_.extract(client_id);
+  if (found.empty()) return nullptr;
+  const Waiter& waiter = found.mapped();
+  if (waiter.alarm.at_ns != 0) runtime_.Cancel(waiter.alarm);
+  for (BlockedQueue* const queue : waiter.queues) {
+    queue->clients.erase(waiter.place);
     DropIfIdle(*queue);
   }
   --count_;
-  return batch;
+  return waiter.batch;
 }
 
 void BlockedClients::End(uint64_t client_id, WaitEnd end) {
@@ -151,24 +230,19 @@ void BlockedClients::End(uint64_t client_id, WaitEnd end) {
 
 bool BlockedClients::Withdraw(uint64_t client_id) {
   MutexLock lock(mu_);
-  return Take(client_id) != nullptr;
+  const auto found = waiters_.find(client_id);
+  if (found == waiters_.end() || found->second.batch == nullptr) return false;
+  std::exchange(found->second.batch, nullptr)->wait.withdrawn_ = true;
+  return true;
 }
 
-Batch* BlockedClients::First(BlockedQueue& queue, std::vector<Batch*>* killed) {
-  while (!queue.clients.empty()) {
-    const uint64_t id = queue.clients.begin()->second;
-    Batch* const batch = waiters_.at(id).batch;
-    if (!batch->session().record->killed()) return batch;
-    batch->wait.end_ = WaitEnd::kClosed;
-    killed->push_back(Take(id));
+std::vector<uint64_t> BlockedClients::FirstClients(const BlockedQueue& queue, size_t count) {
+  std::vector<uint64_t> ids;
+  for (const auto& [place, id] : queue.clients) {
+    if (ids.size() == count) break;
+    if (waiters_.at(id).batch != nullptr) ids.push_back(id);
   }
-  return nullptr;
-}
-
-bool BlockedClients::WaitsFor(std::string_view key) {
-  MutexLock lock(mu_);
-  return std::any_of(queues_.begin(), queues_.end(),
-                     [key](const auto& of_db) { return of_db.second.contains(key); });
+  return ids;
 }
 
 BlockedClients::KeyCounts BlockedClients::CountKeys() {
@@ -192,7 +266,7 @@ void BlockedClients::ResumeIf(FunctionRef<bool(const Batch&)> selects) {
   {
     MutexLock lock(mu_);
     for (const auto& [id, waiter] : waiters_) {
-      if (selects(*waiter.batch)) ids_by_place[waiter.batch->wait.place_] = id;
+      if (waiter.batch != nullptr && selects(*waiter.batch)) ids_by_place[waiter.place] = id;
     }
   }
   for (const auto& [place, id] : ids_by_place) End(id, WaitEnd::kNone);
@@ -203,43 +277,28 @@ void BlockedClients::ResumeAfterPause() {
   ResumeIf([](const Batch&) { return true; });
 }
 
-void BlockedClients::Stop() {
+void BlockedClients::EndAll() {
   std::vector<uint64_t> left;
-  std::thread thread;
   {
     MutexLock lock(mu_);
-    stopping_ = true;
     for (const auto& [id, waiter] : waiters_) left.push_back(id);
-    thread.swap(thread_);
-    changed_.NotifyAll();
   }
   for (const uint64_t id : left) End(id, WaitEnd::kShutdown);
-  if (thread.joinable()) thread.join();
 }
 
-// Ends each wait when its deadline arrives.
-void BlockedClients::Thread() {
-  for (;;) {
-    Batch* batch = nullptr;
-    {
-      MutexLock lock(mu_);
-      while (!stopping_ && batch == nullptr) {
-        if (deadlines_.empty()) {
-          changed_.Wait(mu_);
-          continue;
-        }
-        const int64_t left_ns = deadlines_.begin()->first - clock_->MonotonicNs();
-        if (left_ns <= 0) {
-          batch = Take(deadlines_.begin()->second);
-        } else {
-          changed_.WaitFor(mu_, std::chrono::nanoseconds(left_ns));
-        }
-      }
-      if (batch == nullptr) return;
-    }
-    if (batch->wait.alarm_ns == batch->wait.deadline_ns) batch->wait.end_ = WaitEnd::kTimeout;
-    dispatcher_->Resume(*batch);
+void BlockedClients::OnAlarm(uint64_t client_id) {
+  Batch* batch = nullptr;
+  {
+    MutexLock lock(mu_);
+    // The client may have been served since the alarm went off, and may wait again.
+    const auto found = waiters_.find(client_id);
+    const int64_t alarm_ns = found != waiters_.end() ? found->second.alarm.at_ns : 0;
+    if (alarm_ns == 0 || alarm_ns > runtime_.NowNs()) return;
+    batch = Take(client_id);
   }
+  if (batch == nullptr) return;
+  if (batch->wait.alarm_ns == batch->wait.deadline_ns) batch->wait.end_ = WaitEnd::kTimeout;
+  dispatcher_->Resume(*batch);
 }
 
 // --- waking ---
@@ -254,7 +313,8 @@ void BlockedClients::Wake(BlockedQueue& queue) {
 void BlockedClients::OnNewValue(BlockedQueue& queue, const keyspace::Object* object) {
   const commands::Blocking& blocking = *queue.blocking;
   const bool fits = object != nullptr && object->type() == blocking.type;
-  queue.servable = fits ? blocking.servable(*object, queue.name) : 0;
+  queue.servable = ServableOf(blocking, object, queue.name);
+  if (queue.servable == 0) queue.yielding_since_ns = 0;
   // If the command needs the key or one of its consumer groups to exist, and it is gone, wake the
   // clients so that they find out.
   const bool gone = blocking.needs_key && (!fits || queue.servable == commands::Blocking::kGone);
@@ -278,8 +338,8 @@ void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
 }
 
 void BlockedClients::OnDatabaseChanged(int db) {
-  if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
+  DropAllTurns();  // A snapshot may have skipped the pops that ended them.
   const auto of_db = queues_.find(db);
   if (of_db == queues_.end()) return;
   // All stripes are held. An expired key counts as live here, and its client then waits again.
@@ -307,245 +367,178 @@ void BlockedClients::OnSlotsChanged(const keyspace::SlotStates::Table& before,
   }
 }
 
-std::vector<Batch*> BlockedClients::TakeServable() {
+std::vector<Batch*> BlockedClients::TakeServable(int64_t now_ms) {
   std::vector<Batch*> served;
   std::vector<Batch*> looking;
   {
     MutexLock lock(mu_);
-    woken_.store(false, std::memory_order_relaxed);
-    for (BlockedQueue* const queue : std::exchange(woken_queues_, {})) {
-      const bool all = std::exchange(queue->recheck, false);
-      while (all || queue->servable > queue->in_flight) {
-        // `woken` is still set, so First cannot free the queue.
-        Batch* const batch = First(*queue, &looking);
-        if (batch == nullptr) break;
-        Take(batch->session().id());
-        const bool proposes =
-            !all && batch->requests[batch->pass.next].command->Is(commands::kWrite);
-        (proposes ? served : looking).push_back(batch);
-        if (!proposes) continue;
-        batch->wait.queue_ = queue;
-        ++queue->in_flight;
+    // `woken` keeps a queue from being freed during its visit. A visit may wake other queues.
+    for (size_t i = 0; i < woken_queues_.size(); ++i) {
+      BlockedQueue& queue = *woken_queues_[i];
+      if (std::exchange(queue.recheck, false)) {
+        for (const uint64_t id : FirstClients(queue, SIZE_MAX)) looking.push_back(Take(id));
+      } else {
+        ServeInOrder(queue, now_ms, &served, &looking);
       }
-      queue->woken = false;
-      DropIfIdle(*queue);
+      queue.woken = false;
+      DropIfIdle(queue);
     }
+    woken_queues_.clear();
+    woken_.store(false, std::memory_order_relaxed);
   }
   for (Batch* const batch : looking) dispatcher_->Resume(*batch);
   return served;
 }
 
-void BlockedClients::CommandDone(Batch& batch, Outcome outcome) {
-  if (batch.wait.queue_ == nullptr) return;
+void BlockedClients::ServeInOrder(BlockedQueue& queue, int64_t now_ms, std::vector<Batch*>* served,
+                                  std::vector<Batch*>* looking) {
+  size_t reserved = 0;
+  const auto any_left = [&] { return queue.servable > queue.in_flight + reserved; };
+  const auto offer = [&](uint64_t id, size_t demand) KIWI_REQUIRES(mu_) {
+    const auto found = waiters_.find(id);
+    Batch* const batch =
+        found != waiters_.end() && std::ranges::count(found->second.queues, &queue) != 0
+            ? found->second.batch
+            : nullptr;
+    if (batch == nullptr) {
+      reserved += demand;
+    } else if (batch->session().record->killed()) {
+      batch->wait.end_ = WaitEnd::kClosed;
+      looking->push_back(Take(id));
+    } else {
+      demand == 0 ? looking->push_back(Take(id)) : served->push_back(Serve(queue, id));
+    }
+  };
+  if (queue.clients.empty()) return;
+  for (const BlockedQueue::Turn& turn : std::vector(queue.turns)) {
+    if (turn.end_ms <= now_ms) {
+      for (BlockedQueue* const other : EndTurns(turn.client_id)) DropIfIdle(*other);
+    } else if (any_left()) {
+      offer(turn.client_id, turn.demand);
+    }
+  }
+  for (auto next = queue.clients.begin(); next != queue.clients.end() && any_left();) {
+    const uint64_t id = next++->second;
+    offer(id, waiters_.at(id).demand);
+  }
+  if (reserved != 0 && !queue.clients.empty()) NoteYielding(queue);
+}
+
+Batch* BlockedClients::Serve(BlockedQueue& queue, uint64_t client_id) {
+  const size_t demand = std::max<size_t>(1, waiters_.at(client_id).demand);
+  queue.in_flight += demand;
+  Batch* const batch = Take(client_id);
+  batch->wait.queue_ = &queue;
+  batch->wait.demand_ = demand;
+  // Its demand now counts as in flight. The other nodes end its turns when they apply its pop.
+  for (BlockedQueue* const other : EndTurns(client_id)) Wake(*other);
+  return batch;
+}
+
+void BlockedClients::OnPop(const BlockingCall& call, const raft::Waiter& waiter, Batch* batch,
+                           bool found_nothing) {
+  MutexLock lock(mu_);
+  if (queues_.empty() && !found_nothing) return;
+  if (batch != nullptr && batch->wait.queue_ != nullptr) Wake(Land(*batch));
+  if (batch != nullptr && std::exchange(batch->wait.withdrawn_, false)) Take(waiter.id);
+  for (BlockedQueue* const queue : EndTurns(waiter.id)) Wake(*queue);
+  if (turns_.size() >= kTurnsMax) DropAllTurns();
+
+  const commands::Blocking& blocking = *call.command.spec->blocking;
+  const std::string name = QueueName(blocking, call.args);
+  const uint64_t turn_ms =
+      waiter.timeout_ms == 0 ? kTurnMsMax : std::min(waiter.timeout_ms, kTurnMsMax);
+  const std::vector<std::string_view> keys = AwaitedKeys(call.command, call.args);
+  // A turn costs memory for each of its keys, on every node.
+  size_t turn_bytes = 0;
+  for (const std::string_view key : keys)
+    turn_bytes += sizeof(BlockedQueue) + key.size() + name.size();
+  const bool gets_turn = found_nothing && turn_bytes <= kTurnBytesMax;
+  for (const std::string_view key : keys) {
+    BlockedQueue* const queue = gets_turn ? &QueueOf(call.db.index(), key, blocking, name)
+                                          : FindQueue(call.db.index(), key, blocking, name);
+    if (queue == nullptr) continue;
+    queue->servable = ServableOf(blocking, call.db.FindNoTouch(key), name);
+    if (!found_nothing) queue->yielding_since_ns = 0;
+    if (!found_nothing && queue->servable != 0) Wake(*queue);
+    if (!gets_turn || (!queue->turns.empty() && queue->turns.back().client_id == waiter.id))
+      continue;
+    queue->turns.push_back({.client_id = waiter.id,
+                            .demand = DemandOf(call.command, call.args),
+                            .end_ms = call.db.access().now_ms + static_cast<int64_t>(turn_ms)});
+    turns_[waiter.id].push_back(queue);
+  }
+}
+
+void BlockedClients::Leave(Batch& batch) {
+  if (!batch.wait.waited()) return;
   std::vector<Batch*> resumed;
   {
     MutexLock lock(mu_);
-    BlockedQueue& queue = EndTurn(batch);
-    const bool waits = !queue.clients.empty();
-    if (waits && outcome == Outcome::kAnswered && queue.servable > queue.in_flight) Wake(queue);
-    if (waits && outcome == Outcome::kFailed) {
-      // Wake the next client. If that one cannot use the key either, it wakes its own successor.
-      ++queue.in_flight;
-      if (Batch* const next = First(queue, &resumed); next != nullptr) {
-        resumed.push_back(Take(next->session().id()));
-        next->wait.queue_ = &queue;
-      } else {
-        --queue.in_flight;
-      }
-    }
+    const uint64_t id = batch.session().id();
+    if (std::exchange(batch.wait.withdrawn_, false)) Take(id);
+    for (BlockedQueue* const queue : EndTurns(id)) DropIfIdle(*queue);
+    if (batch.wait.queue_ == nullptr) return;
+    // Wake the next client. If that one cannot use the key either, it wakes its own successor.
+    BlockedQueue& queue = Land(batch);
+    for (const uint64_t next : FirstClients(queue, 1)) resumed.push_back(Serve(queue, next));
     DropIfIdle(queue);
   }
   for (Batch* const each : resumed) dispatcher_->Resume(*each);
 }
 
-// --- waiting for other nodes ---
+// --- turns ---
 
-namespace {
-
-// The polling interval. Followers usually answer within a few intervals.
-constexpr auto kPollInterval = std::chrono::milliseconds(2);
-// How often to ask the other nodes for their progress. With raft.fsync everysec, they may take up
-// to a second to sync.
-constexpr int64_t kAskAgainNs = 20'000'000;
-
-}  // namespace
-
-ReplicaWaits::Progress::Progress(raft::Node& node)
-    : node_(node), written_(node.replicas().Acknowledged()), synced_(node.replicas().Synced()) {}
-
-bool ReplicaWaits::Progress::IsOver(const AwaitedNodes& awaited) const {
-  if (!awaited.synced) return written_.With(awaited.index) >= awaited.replicas;
-  // Without an on-disk log, do not wait: the WAITAOF handler will reply with an error.
-  if (awaited.own && !node_.replicas().log_on_disk()) return true;
-  if (awaited.own && node_.replicas().OwnSyncedIndex(awaited.index) < awaited.index) return false;
-  return synced_.With(awaited.index) >= awaited.replicas;
+std::vector<BlockedQueue*> BlockedClients::EndTurns(uint64_t client_id) {
+  const auto found = turns_.extract(client_id);
+  if (found.empty()) return {};
+  for (BlockedQueue* const queue : found.mapped())
+    std::erase_if(queue->turns,
+                  [client_id](const auto& turn) { return turn.client_id == client_id; });
+  return std::move(found.mapped());
 }
 
-ReplicaWaits::ReplicaWaits(raft::Node* node, Clock* clock, Dispatcher* dispatcher)
-    : node_(node), clock_(clock), dispatcher_(dispatcher) {}
+void BlockedClients::DropTurns(BlockedQueue& queue) {
+  while (!queue.turns.empty()) {
+    for (BlockedQueue* const other : EndTurns(queue.turns.back().client_id)) {
+      if (other != &queue) DropIfIdle(*other);
+    }
+  }
+}
 
-ReplicaWaits::~ReplicaWaits() { Stop(); }
+void BlockedClients::DropAllTurns() {
+  while (!turns_.empty()) {
+    for (BlockedQueue* const queue : EndTurns(turns_.begin()->first)) DropIfIdle(*queue);
+  }
+}
 
-void ReplicaWaits::Add(Batch* batch, const AwaitedNodes& awaited, int64_t deadline_ns) {
-  Ask(awaited);
+void BlockedClients::NoteYielding(BlockedQueue& queue) {
+  if (queue.yielding_since_ns == 0) queue.yielding_since_ns = runtime_.NowNs();
+  if (std::exchange(queue.has_timer, true)) return;
+  // The queue may be freed before the timer fires.
+  runtime_.At(queue.yielding_since_ns + kYieldNs,
+              [this, like = BlockedQueue{queue.blocking, queue.name, queue.db, queue.key}] {
+                OnYieldTimer(like);
+              });
+}
+
+void BlockedClients::OnYieldTimer(const BlockedQueue& like) {
+  std::vector<Batch*> resumed;
   {
     MutexLock lock(mu_);
-    const bool started = thread_.joinable() || stopping_ ||
-                         StartThread("kiwi-wait", &thread_, [this] { Thread(); }).ok();
-    // Wait only if the polling thread is running. Otherwise the batch is resumed at once, and the
-    // command replies with the current count.
-    if (!stopping_ && started) {
-      waiting_.push_back({batch, awaited, deadline_ns});
-      // Only the first waiter needs to wake the thread; with other waiters, it is already polling.
-      if (waiting_.size() == 1) changed_.NotifyAll();
+    BlockedQueue* const queue = FindQueue(like.db, like.key, *like.blocking, like.name);
+    if (queue == nullptr || !std::exchange(queue->has_timer, false) ||
+        queue->yielding_since_ns == 0)
       return;
-    }
+    if (runtime_.NowNs() < queue->yielding_since_ns + kYieldNs) return NoteYielding(*queue);
+    queue->yielding_since_ns = 0;
+    DropTurns(*queue);
+    const size_t free = queue->servable - std::min(queue->servable, queue->in_flight);
+    const std::vector<uint64_t> ids = FirstClients(*queue, free);
+    if (ids.empty()) DropIfIdle(*queue);
+    for (const uint64_t id : ids) resumed.push_back(Serve(*queue, id));
   }
-  Resume({{batch, awaited, deadline_ns}});
-}
-
-void ReplicaWaits::Stop() {
-  std::vector<Waiting> left;
-  std::thread thread;
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    left.swap(waiting_);
-    thread.swap(thread_);
-    changed_.NotifyAll();
-  }
-  Resume(left);
-  if (thread.joinable()) thread.join();
-}
-
-void ReplicaWaits::Resume(const std::vector<Waiting>& over) {
-  for (const Waiting& waiting : over) {
-    dispatcher_->Resume(*waiting.batch);
-  }
-}
-
-// Removes and returns the waits that have ended. Reads the replication progress once for all waits,
-// and does so before taking mu_, so that Add is not held up.
-std::vector<ReplicaWaits::Waiting> ReplicaWaits::TakeEnded() {
-  const Progress progress(*node_);
-  const int64_t now_ns = clock_->MonotonicNs();
-  std::vector<Waiting> over;
-  MutexLock lock(mu_);
-  std::erase_if(waiting_, [&](const Waiting& waiting) {
-    const bool is_over = (waiting.deadline_ns != 0 && now_ns >= waiting.deadline_ns) ||
-                         waiting.batch->session().closing() ||
-                         waiting.batch->session().record->unblocked() ||
-                         progress.IsOver(waiting.awaited);
-    if (is_over) over.push_back(waiting);
-    return is_over;
-  });
-  return over;
-}
-
-void ReplicaWaits::Ask(const AwaitedNodes& awaited) const {
-  if (awaited.replicas == 0) return;
-  if (awaited.synced) return node_->replicas().AskSynced(awaited.index);
-  if (!node_->is_leader()) node_->replicas().AskWritten(awaited.index);
-}
-
-// Asks the other nodes for their progress, once for all clients in WAIT and once for all in
-// WAITAOF.
-void ReplicaWaits::AskAgain(int64_t now_ns) {
-  if (now_ns - asked_ns_ < kAskAgainNs) return;
-  asked_ns_ = now_ns;
-  AwaitedNodes written;
-  AwaitedNodes synced = {.synced = true};
-  {
-    MutexLock lock(mu_);
-    for (const auto& [batch, awaited, deadline_ns] : waiting_) {
-      AwaitedNodes& latest = awaited.synced ? synced : written;
-      if (awaited.replicas > 0 && awaited.index >= latest.index) latest = awaited;
-    }
-  }
-  Ask(written);
-  Ask(synced);
-}
-
-void ReplicaWaits::Thread() {
-  for (;;) {
-    {
-      MutexLock lock(mu_);
-      while (!stopping_ && waiting_.empty()) changed_.Wait(mu_);
-      if (!stopping_) changed_.WaitFor(mu_, kPollInterval);
-      if (stopping_) return;
-    }
-    Resume(TakeEnded());
-    AskAgain(clock_->MonotonicNs());
-  }
-}
-
-// --- waiting for a slot ---
-
-namespace {
-
-// A slot handover normally takes milliseconds. The limit is high enough to cover an election in
-// either shard.
-constexpr int64_t kSlotWaitNsMax = 5'000'000'000;
-
-}  // namespace
-
-SlotWaits::SlotWaits(keyspace::SlotStates* slots, Clock* clock, Dispatcher* dispatcher)
-    : slots_(*slots), clock_(clock), dispatcher_(dispatcher) {
-  slots->Subscribe([this](const keyspace::SlotStates::Table&) { ResumeAll(); });
-}
-
-void SlotWaits::Add(Batch& batch) {
-  {
-    MutexLock lock(mu_);
-    // No slot change can be missed here, because the version is incremented before ResumeAll takes
-    // the lock.
-    if (!stopping_ && slots_.version() == batch.pass.slots_version) {
-      waiting_.push_back({.batch = &batch, .deadline_ns = clock_->MonotonicNs() + kSlotWaitNsMax});
-      return;
-    }
-  }
-  // If the slot states have already changed, giving up is harmless: it applies only to their old
-  // version.
-  GiveUp(batch);
-}
-
-void SlotWaits::ResumeAll() {
-  std::vector<Waiting> all;
-  {
-    MutexLock lock(mu_);
-    all.swap(waiting_);
-  }
-  for (const Waiting& each : all) dispatcher_->Resume(*each.batch);
-}
-
-void SlotWaits::EndOverdue() {
-  const int64_t now_ns = clock_->MonotonicNs();
-  std::vector<Batch*> overdue;
-  {
-    MutexLock lock(mu_);
-    const bool all = stopping_;
-    std::erase_if(waiting_, [&](const Waiting& each) {
-      const SessionState& session = each.batch->session();
-      const bool ends =
-          all || now_ns >= each.deadline_ns || session.closed() || session.record->killed();
-      if (ends) overdue.push_back(each.batch);
-      return ends;
-    });
-  }
-  for (Batch* const batch : overdue) GiveUp(*batch);
-}
-
-void SlotWaits::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-  }
-  EndOverdue();
-}
-
-void SlotWaits::GiveUp(Batch& batch) {
-  batch.pass.given_up_slots_version = batch.pass.slots_version;
-  dispatcher_->Resume(batch);
+  for (Batch* const batch : resumed) dispatcher_->Resume(*batch);
 }
 
 // --- blocking commands ---
@@ -553,12 +546,6 @@ void SlotWaits::GiveUp(Batch& batch) {
 namespace {
 
 constexpr std::string_view kUnblockedError = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-
-std::vector<size_t> KeyPositions(const Command& command, Args args) {
-  std::vector<int> positions;
-  commands::CommandTable::KeyPositions(command, args, &positions);
-  return {positions.begin(), positions.end()};
-}
 
 keyspace::SlotState StateOfSlot(const keyspace::SlotStates& slots, const Command& command,
                                 Args args) {
@@ -568,31 +555,17 @@ keyspace::SlotState StateOfSlot(const keyspace::SlotStates& slots, const Command
                                    : slots.of(static_cast<uint16_t>(slot));
 }
 
-// Returns true for commands that pop from the first of several keys that has an element.
-bool PopsFromAnyKey(const Request& request) {
-  const commands::Blocking& blocking = *request.command->spec->blocking;
-  return blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
-}
-
-enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
-
-// Checks whether the blocking command can be answered now. Once the client has blocked, only a key
-// of the expected type ends the wait. As in Valkey, the command then fails if a key earlier in its
-// argument list has a different type.
-Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
-  const commands::Blocking& blocking = *request.command->spec->blocking;
-  const Args args = batch.ArgsOf(request);
-  if (!batch.wait.waited() || blocking.type == keyspace::Type::kStream)
-    return blocking.ready(args, db) ? Found::kResult : Found::kNothing;
-  Found found = Found::kResult;
-  for (const size_t i : KeyPositions(*request.command, args)) {
-    if (const keyspace::Object* const object = db.FindNoTouch(args[i]); object != nullptr) {
-      if (object->type() == blocking.type) return found;
-      found = Found::kWrongTypeFirst;
-    }
-    if (blocking.first_key_only) break;
-  }
-  return Found::kNothing;
+// Returns true if the blocking command can be answered now. Once the client has `waited`, only a
+// key of the expected type ends the wait. As in Valkey, the command then fails if a key earlier in
+// its argument list has a different type.
+bool HasResult(const BlockingCall& call, bool waited) {
+  const commands::Blocking& blocking = *call.command.spec->blocking;
+  if (!waited || blocking.type == keyspace::Type::kStream)
+    return blocking.ready(call.args, call.db);
+  return std::ranges::any_of(AwaitedKeys(call.command, call.args), [&](std::string_view key) {
+    const keyspace::Object* const object = call.db.FindNoTouch(key);
+    return object != nullptr && object->type() == blocking.type;
+  });
 }
 
 // Returns why the wait has ended, or kNone. Also checks directly for a disconnect or a timeout.
@@ -608,23 +581,13 @@ WaitEnd EndOfWait(const Batch& batch, const Request& request, int64_t now_ns) {
   return attempted && overdue ? WaitEnd::kTimeout : WaitEnd::kNone;
 }
 
-// Returns false for commands on strings, sets, hashes and other types that no blocking command
-// waits for.
-bool MayUseAwaitedTypes(const Command& command) {
-  const Group group = command.spec->group;
-  return group != Group::kString && group != Group::kSet && group != Group::kHash &&
-         group != Group::kHyperloglog && group != Group::kBitmap && group != Group::kJson &&
-         group != Group::kSearch;
-}
-
-// Returns true for LPUSH, ZADD and similar commands.
-bool IsPush(const Command& command) {
-  return command.Is(commands::kFast) && command.Is(commands::kDenyOom) &&
-         (command.spec->group == Group::kList || command.spec->group == Group::kSortedSet);
+// Limits a timeout to about 34 years, so that its deadline cannot overflow.
+runtime::Duration Capped(int64_t timeout_ms) {
+  return std::min(timeout_ms, int64_t{1} << 40) * 1ms;
 }
 
 struct WaitArgs {
-  AwaitedNodes awaited;
+  raft::ReplicaGoal goal;
   int64_t timeout_ms = 0;
 };
 
@@ -640,10 +603,10 @@ std::optional<WaitArgs> ParseWait(Args args, raft::LogIndex index) {
     return std::nullopt;
   }
   if (local < 0 || local > 1 || timeout_ms < 0 || (synced && replicas < 0)) return std::nullopt;
-  return WaitArgs{.awaited = {.index = index,
-                              .replicas = static_cast<uint64_t>(std::max<int64_t>(replicas, 0)),
-                              .synced = synced,
-                              .own = local == 1},
+  return WaitArgs{.goal = {.index = index,
+                           .replicas = static_cast<uint64_t>(std::max<int64_t>(replicas, 0)),
+                           .synced = synced,
+                           .own = local == 1},
                   .timeout_ms = timeout_ms};
 }
 
@@ -667,8 +630,13 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     // Discard any CLIENT UNBLOCK that arrived after the previous wait had ended.
     session.record->TakeUnblocked();
   }
-  if (const WaitEnd end = EndOfWait(batch, request, clock_->MonotonicNs()); end != WaitEnd::kNone)
-    return AnswerEndedWait(batch, request, end);
+  // A client that may have left elements to others tries once more at its timeout.
+  const int64_t now_ns = node_->runtime().NowNs();
+  const WaitEnd end = EndOfWait(batch, request, now_ns);
+  const bool last_try = batch.wait.end() == WaitEnd::kTimeout && end == WaitEnd::kTimeout &&
+                        !batch.wait.tried_late && request.command->Is(commands::kWrite) &&
+                        batch.WantsRetry() && !session.record->unblocked();
+  if (end != WaitEnd::kNone && !last_try) return AnswerEndedWait(batch, request, end);
 
   // Check the keys. The stripe locks are held until the client is queued, so no change is missed.
   keyspace::DueKeys due = reads_->NewDueKeys();
@@ -682,14 +650,16 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
   if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
-  const Found found =
-      slot == keyspace::SlotState::kServed ? FindResult(batch, request, db) : Found::kNothing;
-  const bool has_result = found != Found::kNothing;
+  const BlockingCall call{*request.command, args, db};
+  const bool has_result =
+      slot == keyspace::SlotState::kServed && HasResult(call, batch.wait.waited());
   // During CLIENT PAUSE, the dispatcher pauses only new writes. A write command that blocked
   // before the pause must be paused here, even if its key now has an element.
   batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
                       dispatcher_->paused();
-  const bool ready = has_result && !batch.wait.paused;
+  const bool ready =
+      has_result && !batch.wait.paused && (last_try || !blocked_->MustYield(batch, call));
+  if (last_try && !ready) return AnswerEndedWait(batch, request, end);
   if (ready ? reads_->MustExpireFirst(batch, request, due)
             : reads_->MayExpire(batch, request, due)) {
     return reads_->ExpireFirst(batch, request, due);
@@ -705,8 +675,6 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
   const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
   wait.alarm_ns = rechecks ? recheck_ns : wait.deadline_ns;
-  if (ready && found == Found::kWrongTypeFirst)
-    return AnswerUnserved(batch, request, commands::kWrongType);
   if (ready) return std::nullopt;
 
   // Resolve arguments such as XREAD's "$" now, so that later writes do not change their meaning.
@@ -729,22 +697,21 @@ std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& req
     return std::nullopt;
   }
   const std::optional<WaitArgs> wait = ParseWait(batch.ArgsOf(request), session.last_write());
-  if (!wait || replica_waits_->IsOver(wait->awaited)) return std::nullopt;
+  if (!wait || node_->replicas().Reached(wait->goal)) return std::nullopt;
   // Send the earlier replies before waiting, because push messages may be sent to the client during
   // the wait.
   if (!batch.outcome.replies.empty()) return Step::kEndPass;
   session.SetBlocked(true);
   batch.pass.awaited_replicas = true;
-  replica_waits_->Add(&batch, wait->awaited, DeadlineNs(wait->timeout_ms));
-  return Step::kBlocked;
+  const runtime::Runtime& runtime = node_->runtime();
+  return batch.Park(
+      node_->replicas().WhenReached(wait->goal),
+      wait->timeout_ms == 0 ? runtime.Never() : runtime.After(Capped(wait->timeout_ms)));
 }
 
 // Returns the monotonic time at which a wait ends, or 0 for a wait without a timeout.
 int64_t BlockingController::DeadlineNs(int64_t timeout_ms) const {
-  // about 34 years; fits in int64_t as nanoseconds
-  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;
-  return timeout_ms == 0 ? 0
-                         : clock_->MonotonicNs() + std::min(timeout_ms, kTimeoutMsMax) * 1'000'000;
+  return timeout_ms == 0 ? 0 : node_->runtime().NowNs() + Capped(timeout_ms).count();
 }
 
 Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd end) {
@@ -754,78 +721,29 @@ Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd
     return batch.Answer(request, [](ReplyWriter&) {});
   }
   if (unblocked_by_error) return recorder_->Reject(batch, request, kUnblockedError);
-  return AnswerUnserved(batch, request, {});
-}
-
-// Answers a blocking command that was not served, and records the call. The reply is `error`, or
-// the command's timeout reply if `error` is empty.
-Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::string_view error) {
   return batch.Answer(request, [&](ReplyWriter& reply) {
     CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
-    error.empty() ? reply.NullArray() : reply.Error(error);
+    reply.NullArray();
     scope.Finish();
   });
 }
 
-bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
-  Pass& pass = batch.pass;
-  // An error may mean that a key has changed its type since the wakeup. Retry, so that FindResult
-  // checks the keys.
-  pass.retry_keys = reply.starts_with('-') && batch.wait.waited() &&
-                    PopsFromAnyKey(batch.requests[batch.wait.request]);
+// The client goes on waiting after a null reply, and after an error if its key has changed its type
+// since the wakeup. The command has then changed nothing, so the other nodes need not know.
+void BlockingController::OnPopApplied(const BlockingCall& call, const raft::Waiter& waiter,
+                                      Batch* batch, std::string_view reply) {
   const bool null = ReplyWriter::IsNull(reply);
-  pass.found_nothing = pass.retry_keys || null;
-  blocked_->CommandDone(
-      batch, null ? BlockedClients::Outcome::kFoundNothing : BlockedClients::Outcome::kAnswered);
-  return pass.found_nothing;
+  if (batch != nullptr) {
+    batch->pass.found_nothing = null || (reply.starts_with('-') && batch->wait.waited() &&
+                                         !HasResult(call, /*waited=*/true));
+  }
+  blocked_->OnPop(call, waiter, batch, null);
 }
-
-void BlockingController::WaitAgain(Batch& batch) { blocked_->Add(batch); }
 
 void BlockingController::EndWait(Batch& batch) {
   batch.pass.awaited_replicas = false;
   batch.session().SetBlocked(false);
-  blocked_->CommandDone(batch, BlockedClients::Outcome::kFailed);
-}
-
-BlockingController::Wakes BlockingController::MayWake(const Batch& batch,
-                                                      const Request& request) const {
-  if (blocked_->empty()) return Wakes::kNobody;
-  if (request.state == RequestState::kWrite)
-    return MayWake(*request.command, batch.ArgsOf(request));
-  Wakes wakes = Wakes::kNobody;
-  if (request.state != RequestState::kExec) return wakes;
-  for (const QueuedCommands::Queued& queued : request.transaction->queue.commands())
-    wakes = std::max(wakes, MayWake(*queued.command, queued.Args()));
-  return wakes;
-}
-
-BlockingController::Wakes BlockingController::MayWake(const Command& command, Args args) const {
-  if (const auto inner = commands::FindInnerCall(command, args))
-    return MayWake(inner->command, inner->args);
-  if (!command.Is(commands::kWrite) || !MayUseAwaitedTypes(command)) return Wakes::kNobody;
-  if (NamesAwaitedKey(command, args)) return Wakes::kByNamedKey;
-  return command.Is(commands::kAllStripes) ? Wakes::kByUnnamedKey : Wakes::kNobody;
-}
-
-// Push commands such as LPUSH never have to wait for the next pass, so that a pipeline of them
-// needs only one disk sync.
-bool BlockingController::MaySeeElements(const Batch& batch, const Request& request,
-                                        Wakes wakes) const {
-  if (wakes == Wakes::kNobody || request.command == nullptr || IsPush(*request.command))
-    return false;
-  // Scripts are judged by the keys that they name, so that a pipeline of them can share a pass.
-  if (request.command->Is(commands::kAllStripes) && !request.command->Is(commands::kScript))
-    return true;
-  return (wakes == Wakes::kByNamedKey && MayUseAwaitedTypes(*request.command)) ||
-         NamesAwaitedKey(*request.command, batch.ArgsOf(request));
-}
-
-// Returns true if a client waits for one of the call's keys. Checks all databases, because MOVE and
-// COPY can write to another one.
-bool BlockingController::NamesAwaitedKey(const Command& command, Args args) const {
-  return std::ranges::any_of(KeyPositions(command, args),
-                             [&](size_t i) { return blocked_->WaitsFor(args[i]); });
+  blocked_->Leave(batch);
 }
 
 }  // namespace kiwi::request

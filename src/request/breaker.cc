@@ -18,9 +18,10 @@ Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
 void Breaker::StoreLimits(const BreakerSettings& settings) {
   enabled_.store(settings.circuit.enabled, std::memory_order_relaxed);
   for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
-    timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
-    queue_deadline_ns_[l].store(settings.queue_deadline_ms[l] * kNsPerMs,
-                                std::memory_order_relaxed);
+    const int64_t timeout = settings.timeout_ms[l] * kNsPerMs;
+    const int64_t deadline = settings.queue_deadline_ms[l] * kNsPerMs;
+    timeout_ns_[l].store(timeout, std::memory_order_relaxed);
+    queue_deadline_ns_[l].store(deadline != 0 ? deadline : timeout / 2, std::memory_order_relaxed);
   }
 }
 
@@ -193,19 +194,20 @@ config::Rows BreakerRows(BreakerSettings& o) {
           "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
       Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
           "Count a high-priority request as failed after this many milliseconds without a reply. "
+          "It also counts as failed if it is queued for half of this time. "
           "The request still runs, and its client gets the reply."),
       Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
           kMutable, "Like timeout-high-ms, for normal priority."),
       Int("runtime.breaker.timeout-low-ms", &o.timeout_ms[kLow], kFromField, 1, kIntMax, kMutable,
           "Like timeout-high-ms, for low priority."),
-      Int("runtime.breaker.queue-deadline-high-ms", &o.queue_deadline_ms[kHigh], kFromField, 1,
-          kIntMax, kMutable,
+      Int("runtime.breaker.queue-deadline-high-ms", &o.queue_deadline_ms[kHigh], kFromField, 0,
+          kIntMax, kMutable | kTestOnly,
           "Count a high-priority request as failed if it was queued for this many milliseconds "
-          "before it ran."),
-      Int("runtime.breaker.queue-deadline-normal-ms", &o.queue_deadline_ms[kNormal], kFromField, 1,
-          kIntMax, kMutable, "Like queue-deadline-high-ms, for normal priority."),
-      Int("runtime.breaker.queue-deadline-low-ms", &o.queue_deadline_ms[kLow], kFromField, 1,
-          kIntMax, kMutable, "Like queue-deadline-high-ms, for low priority."),
+          "before it ran; 0: half of timeout-high-ms."),
+      Int("runtime.breaker.queue-deadline-normal-ms", &o.queue_deadline_ms[kNormal], kFromField, 0,
+          kIntMax, kMutable | kTestOnly, "Like queue-deadline-high-ms, for normal priority."),
+      Int("runtime.breaker.queue-deadline-low-ms", &o.queue_deadline_ms[kLow], kFromField, 0,
+          kIntMax, kMutable | kTestOnly, "Like queue-deadline-high-ms, for low priority."),
   };
 }
 

@@ -19,8 +19,9 @@ struct BreakerSettings {
   scheduler::BreakerOptions circuit;
   // Time limits by priority; the critical priority has none. Both count from the time a batch is
   // queued: timeout_ms until its replies are ready, and queue_deadline_ms until it starts to run.
+  // A queue deadline of 0 stands for half of the timeout.
   std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
-  std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {0, 20'000, 10'000, 5'000};
+  std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {};
 };
 
 config::Rows BreakerRows(BreakerSettings& o);

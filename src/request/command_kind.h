@@ -73,6 +73,13 @@ inline keyspace::StripeSet StripesOfCall(const commands::Command& command, comma
                   : commands::CommandTable::Stripes(command, args);
 }
 
+// Like StripesOfCall, but counts a call without keys as one on all stripes.
+inline keyspace::StripeSet StripesOrAll(const commands::Command& command, commands::Args args,
+                                        const keyspace::HashedKey* key) {
+  const keyspace::StripeSet stripes = StripesOfCall(command, args, key);
+  return stripes.empty() ? keyspace::StripeSet::All() : stripes;
+}
+
 // Returns true for commands on the keyspace. The circuit breaker refuses only these.
 inline bool IsOnKeyspace(const commands::Command& command) {
   return command.Is(commands::kWrite | commands::kReadOnly) ||

@@ -49,38 +49,41 @@ bool TimeoutMsArg(Context& ctx, std::string_view text, int64_t* timeout_ms) {
 
 // --- commands that reach all nodes ---
 
-using WriteOutcome = std::function<void(const peers::Outcome&, resp::ReplyWriter&)>;
-
-// Sends `request` to the other members, unless this node's answer, `here`, is conclusive. `write`
-// makes the reply from all answers, and must not refer to `ctx`.
-void ReplyForAllNodes(Context& ctx, const request::PeerRequest& request, peers::Answer here,
-                      WriteOutcome write) {
+// Calls `method` on the other members, unless this node's own result, `here`, is conclusive.
+// `write` takes the peers::Outcome of all nodes and a ReplyWriter, and must not refer to `ctx`.
+template <typename Request, typename Reply, typename Write>
+void ReplyForAllNodes(Context& ctx, const rpc::Method<Request, Reply>& method,
+                      const std::type_identity_t<Request>& request, Reply here, Write write) {
   peers::PeerCalls* const peers = ctx.server->peers;
-  if (here.conclusive || peers == nullptr || !peers->any() || ctx.deferred == nullptr) {
-    peers::Outcome outcome;
-    outcome.answers[raft::kNoNode] = std::move(here);
-    return write(outcome, ctx.reply);
-  }
+  if (peers::IsConclusive(here) || peers == nullptr || !peers->any() || ctx.deferred == nullptr)
+    return write(peers::Outcome<Reply>{.replies = {{raft::kNoNode, std::move(here)}}}, ctx.reply);
   // The replies of a transaction are complete before any is sent, so their memory needs a bound.
   constexpr size_t kListsMax = 100;
-  auto& calls = ctx.session->peer_calls();
-  if (std::holds_alternative<request::ListClients>(request) && calls.size() >= kListsMax)
+  auto& holds = ctx.session->reply_holds();
+  if (std::is_same_v<Reply, request::ClientLines> && holds.size() >= kListsMax)
     return ctx.reply.Error("ERR too many commands in this transaction wait for other nodes");
-  calls.push_back(peers->Ask(Encode(request), request::kPeerWaitMs));
-  const size_t bytes = here.text.size();
+  const peers::Round<Reply> round = peers->CallAll(method, request);
+  holds.push_back(round.ended);
+  const size_t bytes = Encode(here).size();
   ctx.deferred->Add(ctx.reply, bytes,
-                    [call = calls.back(), here = std::move(here),
+                    [outcome = round.outcome, here = std::move(here),
                      write = std::move(write)](resp::ReplyWriter& reply) {
-                      call->outcome().answers[raft::kNoNode] = here;
-                      write(call->outcome(), reply);
+                      outcome->replies[raft::kNoNode] = here;
+                      write(*outcome, reply);
                       return true;
                     });
 }
 
+uint64_t CountClients(const peers::Outcome<request::ClientCount>& outcome) {
+  uint64_t sum = 0;
+  for (const auto& [node, reply] : outcome.replies) sum += reply.count;
+  return sum;
+}
+
 // Replies that the command has run on only some nodes. `effect` says what it has done there.
-void ReplyIncomplete(const peers::Outcome& outcome, const std::string& effect,
+void ReplyIncomplete(const std::set<raft::NodeId>& silent, const std::string& effect,
                      resp::ReplyWriter& reply) {
-  reply.Error(std::string(request::kIncompleteCode) + " " + outcome.NameSilent() +
+  reply.Error(std::string(request::kIncompleteCode) + " " + peers::NameNodes(silent) +
               " did not answer, so the command may not have taken effect there; " + effect);
 }
 
@@ -104,11 +107,11 @@ std::optional<ClientFilter> FilterArgs(Context& ctx, bool kills) {
 void ClientList(Context& ctx) {
   const std::optional<ClientFilter> filter = FilterArgs(ctx, /*kills=*/false);
   if (!filter) return;
-  ReplyForAllNodes(ctx, request::ListClients{{ctx.args.begin(), ctx.args.end()}},
+  ReplyForAllNodes(ctx, request::kListClients, {ctx.args.begin(), ctx.args.end()},
                    request::ListHere(*ctx.server, *filter, ctx.session),
-                   [](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
+                   [](const auto& outcome, resp::ReplyWriter& reply) {
                      std::string text;
-                     for (const auto& [node, answer] : outcome.answers) text += answer.text;
+                     for (const auto& [node, answer] : outcome.replies) text += answer.text;
                      reply.Verbatim(text);
                    });
 }
@@ -119,25 +122,26 @@ void ClientKill(Context& ctx) {
   // Once all connections that the filter names are closed, silent nodes do not matter.
   const size_t named = filter->address.empty() ? filter->ids.size() : 1;
   const bool old_form = ctx.args.size() == 3;
-  const auto write = [named, old_form](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
-    const uint64_t closed = outcome.Sum();
+  const auto write = [named, old_form](const auto& outcome, resp::ReplyWriter& reply) {
+    const uint64_t closed = CountClients(outcome);
     if (!outcome.silent.empty() && (named == 0 || closed < named)) {
-      return ReplyIncomplete(outcome, "connections closed elsewhere: " + std::to_string(closed),
-                             reply);
+      return ReplyIncomplete(outcome.silent,
+                             "connections closed elsewhere: " + std::to_string(closed), reply);
     }
     if (!old_form) return reply.Integer(static_cast<int64_t>(closed));
     closed == 0 ? reply.Error("ERR No such client") : reply.Ok();
   };
-  ReplyForAllNodes(ctx, request::KillClients{{ctx.args.begin(), ctx.args.end()}},
+  ReplyForAllNodes(ctx, request::kKillClients, {ctx.args.begin(), ctx.args.end()},
                    request::KillHere(*ctx.server, *filter, ctx.session), write);
 }
 
 void PauseAllNodes(Context& ctx, const request::PauseClients& pause) {
   const char* const effect =
       pause.timeout_ms ? "the other nodes are paused" : "the other nodes are not paused";
-  ReplyForAllNodes(ctx, pause, request::PauseHere(*ctx.server, pause),
-                   [effect](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
-                     outcome.silent.empty() ? reply.Ok() : ReplyIncomplete(outcome, effect, reply);
+  ReplyForAllNodes(ctx, request::kPauseClients, pause, request::PauseHere(*ctx.server, pause),
+                   [effect](const auto& outcome, resp::ReplyWriter& reply) {
+                     outcome.silent.empty() ? reply.Ok()
+                                            : ReplyIncomplete(outcome.silent, effect, reply);
                    });
 }
 
@@ -167,12 +171,13 @@ void Unblock(Context& ctx) {
   if (!IntArg(ctx, ctx.args[2], &id)) return;
   if (id <= 0) return ctx.reply.Integer(0);
   const request::UnblockClient unblock{.id = static_cast<uint64_t>(id), .by_error = by_error};
-  ReplyForAllNodes(ctx, unblock, request::UnblockHere(*ctx.server, unblock),
-                   [](const peers::Outcome& outcome, resp::ReplyWriter& reply) {
-                     if (outcome.silent.empty())
-                       return reply.Integer(static_cast<int64_t>(outcome.Sum()));
-                     ReplyIncomplete(outcome, "the other nodes do not have this client", reply);
-                   });
+  ReplyForAllNodes(
+      ctx, request::kUnblockClient, unblock, request::UnblockHere(*ctx.server, unblock),
+      [](const auto& outcome, resp::ReplyWriter& reply) {
+        if (outcome.silent.empty())
+          return reply.Integer(static_cast<int64_t>(CountClients(outcome)));
+        ReplyIncomplete(outcome.silent, "the other nodes do not have this client", reply);
+      });
 }
 
 // --- CLIENT TRACKING ---

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/scheduler/worker_pool.h"
 #include "request/batch.h"
 #include "request/breaker.h"
 #include "request/command_kind.h"
@@ -190,10 +191,10 @@ void Dispatcher::Resume(Batch& batch) {
   home.Wake();
 }
 
-Affinity Dispatcher::AffinityOf(const Batch& batch) const {
+Affinity Dispatcher::AffinityOf(const Batch& batch) {
   if (batch.submission.refused && !batch.requests.own_pace()) [[unlikely]]
     return Affinity::kAny;
-  return inline_execution() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
+  return batch.needs_worker() ? Affinity::kWorkerOnly : Affinity::kAny;
 }
 
 void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
@@ -223,18 +224,17 @@ void Dispatcher::EndPauseInTime(int64_t now_ms) {
 
 config::Rows DispatchRows(DispatchOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
-  constexpr auto kCritical = static_cast<size_t>(scheduler::Priority::kCritical);
   constexpr auto kHigh = static_cast<size_t>(scheduler::Priority::kHigh);
   constexpr auto kNormal = static_cast<size_t>(scheduler::Priority::kNormal);
   constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
   constexpr int64_t kQueueMax = 1 << 24;
   return {
-      Bool("runtime.inline-execution", &o.inline_execution, "yes", kMutable,
-           "Inline execution: let an idle event loop execute fast commands itself instead of "
-           "waking a worker."),
-      Bool("runtime.storage-reserve", &o.reserve_worker, "yes", kMutable,
+      Bool("runtime.storage-reserve", &o.reserve_worker, "yes", kMutable | kTestOnly,
            "Keep one extra worker for critical requests and (with strict scheduling) high-priority "
            "ones, so that they need not wait for a free worker."),
+      Int("runtime.storage-substitutes-max", &o.substitutes_max, "64", 0,
+          scheduler::WorkerPool::LongWait::kSubstitutesMax, kMutable | kTestOnly,
+          "Number of extra workers that may stand in for waiting ones."),
       Bool("network.read-only", &o.read_only, "no", kMutable,
            "Refuse writes from clients of this node (-READONLY). Writes through other nodes are "
            "still replicated to it."),
@@ -248,10 +248,6 @@ config::Rows DispatchRows(DispatchOptions& o) {
           kMutable, "Share of normal-priority requests under weighted scheduling."),
       Int("runtime.priority.weight-low", &o.channel.weights[kLow], kFromField, 1, 1000, kMutable,
           "Share of low-priority requests under weighted scheduling."),
-      Int("runtime.priority.queue-critical", &o.channel.capacity[kCritical], kFromField, 1024,
-          kQueueMax, kMutable,
-          "Maximum number of queued batches of critical priority. The limit does not apply to "
-          "internal work."),
       Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
           kMutable,
           "Maximum number of queued high-priority batches. While the queue is full, the server "

@@ -259,9 +259,6 @@ class Dispatcher {
   // Returns true if any worker-only tasks are queued.
   bool workers_have_more() const { return channel_.worker_only_depth() > 0; }
 
-  // With inline execution, net loops run batches of fast commands themselves.
-  void SetInlineExecution(bool on) { inline_execution_ = on; }
-  bool inline_execution() const { return inline_execution_.load(std::memory_order_relaxed); }
   // Stops sessions from starting new batches, for shutdown.
   void Drain() { draining_ = true; }
   bool draining() const { return draining_.load(std::memory_order_relaxed); }
@@ -269,13 +266,12 @@ class Dispatcher {
  private:
   void AskBreaker(Batch& batch);
   void PushWithoutWaiting(Batch& batch, scheduler::Affinity affinity);
-  scheduler::Affinity AffinityOf(const Batch& batch) const;
+  static scheduler::Affinity AffinityOf(const Batch& batch);
 
   scheduler::PriorityChannel& channel_;
   Breaker& breaker_;
   net::LoopPool& loops_;
   std::atomic<size_t> under_way_{0};
-  std::atomic<bool> inline_execution_{true};
   std::atomic<bool> draining_{false};
   std::atomic<int64_t> pause_until_ms_{0};  // 0 while there is no pause.
   std::atomic<bool> pause_all_{false};
@@ -283,8 +279,8 @@ class Dispatcher {
 
 struct DispatchOptions {
   scheduler::ChannelOptions channel;
-  bool inline_execution = false;
   bool reserve_worker = false;
+  int substitutes_max = 0;
   bool read_only = false;
 };
 

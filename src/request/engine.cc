@@ -3,11 +3,9 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <memory>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -20,6 +18,7 @@
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint_file.h"
 #include "raft/node/entry_codec.h"
+#include "request/thread_state.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
@@ -114,6 +113,7 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   node_ = std::make_unique<raft::Node>(
       node, log, [this] { return ResumeLog(); }, [log] { return log->ReleaseSpace(); },
       applier_.get(), clock_);
+  node_->runtime().SetThreadCheck(ThreadMayBlock);
   node_->persister().SetStorageCheck([this] {
     KIWI_RETURN_IF_ERROR(CheckFolders());
     return reserve_ ? reserve_->Restore() : Status();
@@ -143,6 +143,8 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
                                .encode_users = [this] { return EncodeUsers(*keyspace_); },
                                .keys = disk_->shared_keys()},
       disk_->initial_summary());
+  node_->runtime().OnStop(runtime::Phase::kBeforeDrain, [this] { snapshots_->CancelStaging(); });
+  node_->runtime().OnStop(runtime::Phase::kAfterClose, [this] { StopScrubber(); });
 }
 
 void Engine::StartWatch(std::vector<std::string> restart_args) {
@@ -210,11 +212,10 @@ void Engine::ApplyLogIfFenced() {
   if (disk_->identity().fenced_by == 0) return;
   node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
   const raft::LogIndex commit = node_->GetStatus().commit_index;
-  while (node_->applied_index() < commit && !node_->poison().holds() && !node_->storage_failed() &&
-         !node_->driver().stopping()) {
-    node_->ApplyCommitted(MayBlock::kYes);
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
+  node_->runtime().Never().Poll([&] {
+    return node_->applied_index() >= commit || node_->poison().holds() || node_->storage_failed() ||
+           node_->driver().stopping();
+  });
 }
 
 Result<std::string> Engine::ReadUsers() {
@@ -226,6 +227,14 @@ Result<std::string> Engine::ReadUsers() {
   keyspace::Records users;
   KIWI_RETURN_IF_ERROR(ReadUsersAfterLog(&users));
   return commands::EncodeUsers(users);
+}
+
+std::string Engine::ReadDefinitions() {
+  if (node_->membership().voters.empty()) return {};
+  ApplyLogIfFenced();
+  const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::Of(0),
+                                  keyspace::LockMode::kShared);
+  return commands::EncodeDefinitions(*keyspace_);
 }
 
 Status Engine::ReadUsersAfterLog(keyspace::Records* users) {

@@ -65,21 +65,21 @@ class Engine {
   }
 
   // Returns the newest ACL users that this node knows, encoded as the answer to
-  // identity::ReadUsers. May block.
+  // identity::kReadUsers. May block.
   Result<std::string> ReadUsers();
+  // Returns commands::EncodeDefinitions. A fenced node first applies its whole log.
+  std::string ReadDefinitions();
   // Fills the empty `users` with the ACL users that this node will have once it has applied its
   // whole log. Reads the unapplied entries from the disk.
   Status ReadUsersAfterLog(keyspace::Records* users);
   // Rewrites the identity file and the log summary, encrypted with the current master key. Returns
-  // kAborted once StopScrubber has been called.
+  // kAborted once the node is closed.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
   // Starts the ApplyWatch, which restarts this program with `restart_args` if applying a record
   // crashes or hangs.
   void StartWatch(std::vector<std::string> restart_args);
-  // These start and stop the datadir::Scrubber, which runs only if the log is on disk. Call
-  // StopScrubber before the applier's collaborators are destroyed.
+  // Starts the datadir::Scrubber, which runs only if the log is on disk.
   Status StartScrubber(std::function<void()> restart);
-  void StopScrubber();
   // Returns true if PersistLossMark must be called, because the node has just detected lost log
   // entries or has recovered from such a loss. While entries are missing and no leader is known,
   // also logs advice for the operator. Call this a few times a second, from a single thread. Never
@@ -97,6 +97,7 @@ class Engine {
   Engine(std::unique_ptr<datadir::DataDir> disk, Clock* clock);
   void CreateNode(const datadir::DataDirOptions& options, datadir::LoadedState loaded);
   void ApplyLogIfFenced();
+  void StopScrubber();
   // Makes the log writable again after a failed write. Also writes the run mark, if that could not
   // be done at startup.
   Status ResumeLog();

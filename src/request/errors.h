@@ -66,6 +66,7 @@ inline constexpr std::string_view kNotInTransaction =
 constexpr std::string_view ProposalErrorText(raft::ProposalError error) {
   switch (error) {
     case raft::ProposalError::kNotLeader:
+    case raft::ProposalError::kBehind:
       return kNoLeaderError;
     case raft::ProposalError::kStorage:
       return kStorageFailedError;

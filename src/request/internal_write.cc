@@ -1,12 +1,11 @@
 #include "request/internal_write.h"
 
-#include <chrono>
 #include <utility>
 
-#include "base/check.h"
-#include "base/mutex.h"
 #include "base/numbers.h"
+#include "base/runtime/future.h"
 #include "commands/acl/users.h"
+#include "commands/core/command.h"
 #include "commands/shared_state.h"
 #include "net/resp/reply_check.h"
 #include "raft/node/node.h"
@@ -31,33 +30,6 @@ WriteResult ParseWriteReply(std::string resp) {
   const bool is_count = resp.starts_with(':') &&
                         ParseUint64(std::string_view(resp).substr(1, resp.size() - 3), &count);
   return WriteReply{.resp = std::move(resp), .count = is_count ? count : 0};
-}
-
-// Calls `propose` with a completion callback, which it must hand to a new InternalWrite. Then waits
-// for that write and returns its result.
-WriteResult AwaitResult(raft::Node& node, FunctionRef<void(InternalWrite::Done)> propose) {
-  KIWI_DCHECK(!HoldsStripes(), "a thread that holds stripes must not wait");
-  struct Outcome {
-    Mutex mu;
-    CondVar done;
-    std::optional<WriteResult> result KIWI_GUARDED_BY(mu);
-  };
-  auto outcome = std::make_shared<Outcome>();
-  propose([outcome](WriteResult result) {
-    MutexLock lock(outcome->mu);
-    outcome->result = std::move(result);
-    outcome->done.NotifyAll();
-  });
-  node.Kick(MayBlock::kYes);
-  for (;;) {
-    {
-      MutexLock lock(outcome->mu);
-      if (!outcome->result) outcome->done.WaitFor(outcome->mu, std::chrono::milliseconds(1));
-      if (outcome->result) return *std::move(outcome->result);
-    }
-    // Apply committed entries while waiting, because this may be the only worker thread.
-    node.ApplyCommitted(MayBlock::kYes);
-  }
 }
 
 // Sends a change to ACL users, functions or settings to the first shard. An empty reply means that
@@ -108,6 +80,9 @@ void InternalWrite::ProposeRemoval(raft::Node& node, scheduler::Priority priorit
   auto write = std::unique_ptr<InternalWrite>(
       new InternalWrite(priority, db, std::move(args), std::move(done)));
   write->slow_ = bytes > kFastRemovalBytesMax;
+  const std::vector<std::string_view> views(write->args_.begin(), write->args_.end());
+  write->stripes_ =
+      commands::CommandTable::Stripes(*commands::CommandTable::Get().Find(views), views).bits();
   node.Propose(write.release());
 }
 
@@ -178,16 +153,18 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
   if (HoldsStripes()) return Status(StatusCode::kInvalidArgument, std::string(kNotInTransaction));
   ClientWriteScope* const client = ClientWriteScope::Current();
   if (client == nullptr) {
-    return AwaitResult(node, [&](InternalWrite::Done done) {
-      InternalWrite::Propose(node, scheduler::Priority::kNormal, db, args, std::move(done));
-    });
+    runtime::Future<WriteResult> written;
+    InternalWrite::Propose(node, scheduler::Priority::kNormal, db, args, written.Completion());
+    node.Kick(MayBlock::kYes);
+    return written.Wait(node.runtime().Never());
   }
   if (client->shared() != nullptr && commands::IsSharedChange(args))
     return ExecuteSharedChange(*client, args);
   for (uint64_t digest = client->user().digest;;) {
-    WriteResult result = AwaitResult(node, [&](InternalWrite::Done done) {
-      InternalWrite::ProposeGuarded(node, db, args, client, &digest, std::move(done));
-    });
+    runtime::Future<WriteResult> written;
+    InternalWrite::ProposeGuarded(node, db, args, client, &digest, written.Completion());
+    node.Kick(MayBlock::kYes);
+    WriteResult result = written.Wait(node.runtime().Never());  // The write refers to `digest`.
     if (result.status().code() == StatusCode::kUnknownOutcome) client->NoteUnknownOutcome();
     if (result.status().code() != StatusCode::kFailedPrecondition) return result;
     if (std::string error = client->Recheck(); !error.empty())

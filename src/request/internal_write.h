@@ -138,6 +138,7 @@ class InternalWrite final : public raft::Proposal {
   std::string_view records() const override { return record_; }
   scheduler::Priority priority() const override { return priority_; }
   bool slow() const override { return slow_; }
+  raft::Stripes stripes() const override { return stripes_; }
   bool has_client() const override { return false; }
   bool WantsRetry() const override { return retries_; }
   bool bulk() const override { return bulk_; }
@@ -160,6 +161,7 @@ class InternalWrite final : public raft::Proposal {
   ClientWriteScope* client_ = nullptr;
   uint64_t* user_digest_ = nullptr;
   bool slow_ = true;
+  raft::Stripes stripes_ = raft::kEveryStripe;
   bool retries_ = false;
   bool bulk_ = false;
   uint64_t growth_ = 0;

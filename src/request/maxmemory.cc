@@ -125,11 +125,18 @@ keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
 
 }  // namespace
 
-Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats)
-    : keyspace_(keyspace), node_(node), budget_(budget), stats_(stats), random_(EntropySeed()) {}
+Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget,
+                 const memory::Pressure* pressure, Stats* stats)
+    : keyspace_(keyspace),
+      node_(node),
+      budget_(budget),
+      pressure_(pressure),
+      stats_(stats),
+      random_(EntropySeed()) {}
 
 uint64_t Evictor::limit() const {
-  return static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+  const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+  return maxmemory - std::min(maxmemory / 2, pressure_->cut_bytes());
 }
 
 bool Evictor::enabled() const {
@@ -328,7 +335,12 @@ uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
 }  // namespace
 
 std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
+  using Verdict = memory::Pressure::Verdict;
   request.out_of_memory = false;
+  const Verdict verdict = pressure_->Admit(request.is_exec() ? batch.session().multi.bytes()
+                                                             : TextBytes(batch.ArgsOf(request)));
+  if (verdict != Verdict::kAdmit) [[unlikely]]
+    return WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait);
   if (limit_bytes() == 0) return std::nullopt;
   if (batch.pass.reservation.incomplete && batch.has_pending_writes()) return Step::kEndPass;
   Growth growth = Estimate(batch, request, /*read_keys=*/false);
@@ -354,6 +366,16 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   if (TryReserve(batch, growth)) return std::nullopt;
 
   return EvictOrWait(batch, request, growth);
+}
+
+// The path of Reserve under memory pressure.
+std::optional<Step> MemoryLimiter::WaitOrRefuse(Batch& batch, Request& request, bool waits) {
+  runtime::Runtime& runtime = node_->runtime();
+  request.out_of_memory = !waits || *runtime.stopping() || batch.session().closed();
+  if (request.out_of_memory) return std::nullopt;
+  if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
+  Release(batch);
+  return batch.Park(runtime::Future<Status>(), runtime.After(20ms));
 }
 
 // Estimates how much memory the request adds. If `read_keys` is true, the caller must hold the

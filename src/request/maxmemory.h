@@ -25,6 +25,7 @@
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/internal_write.h"
+#include "request/memory/pressure.h"
 #include "request/stats.h"
 
 namespace kiwi::raft {
@@ -97,7 +98,8 @@ class Evictor {
   };
 
   // The arguments must outlive the evictor.
-  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats);
+  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget,
+          const memory::Pressure* pressure, Stats* stats);
 
   // Returns false if the policy is noeviction or maxmemory is 0, and in import mode.
   bool enabled() const;
@@ -127,6 +129,7 @@ class Evictor {
   // Element i is the number of evictable keys in the stripes 0 to i.
   using KeyTotals = std::array<uint64_t, keyspace::kStripeCount>;
 
+  // Returns maxmemory, less what memory pressure takes off it.
   uint64_t limit() const;
   Outcome Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) KIWI_REQUIRES(mu_);
   KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
@@ -140,6 +143,7 @@ class Evictor {
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;
   MemoryBudget* const budget_;
+  const memory::Pressure* const pressure_;
   Stats* const stats_;
 
   Mutex mu_;
@@ -158,13 +162,14 @@ class MemoryLimiter {
  public:
   // The collaborators must outlive every call. `near_limit` is called often while eviction is on
   // and memory is nearly full, and must not block.
-  MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
-                std::function<void()> near_limit)
+  MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, memory::Pressure* pressure,
+                Stats* stats, std::function<void()> near_limit)
       : keyspace_(keyspace),
         node_(node),
+        pressure_(pressure),
         near_limit_(std::move(near_limit)),
         budget_(keyspace),
-        evictor_(keyspace, node, &budget_, stats) {}
+        evictor_(keyspace, node, &budget_, pressure, stats) {}
 
   // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
   // the request must run again later, for example after an eviction. Otherwise
@@ -208,10 +213,12 @@ class MemoryLimiter {
   // evicted for this write, to skip the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   bool IsBelowCeiling();
+  std::optional<Step> WaitOrRefuse(Batch& batch, Request& request, bool waits);
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
 
   keyspace::Keyspace* const keyspace_;
-  const raft::Node* const node_;
+  raft::Node* const node_;
+  memory::Pressure* const pressure_;
   const std::function<void()> near_limit_;
   MemoryBudget budget_;
   Evictor evictor_;

@@ -3,9 +3,7 @@
 #include <algorithm>
 #include <limits>
 #include <string>
-#include <variant>
 
-#include "base/fields.h"
 #include "clients/connection/client_filter.h"
 #include "clients/connection/client_registry.h"
 #include "clients/pubsub/invalidations.h"
@@ -27,50 +25,22 @@ bool NamesOwnClients(const ServerView& server, const ClientFilter& filter) {
          std::ranges::all_of(filter.ids, [&](uint64_t id) { return server.clients->Issued(id); });
 }
 
-peers::Answer FindScriptsHere(const ServerView& server, const FindScripts& request) {
+FoundScripts FindScriptsHere(const ServerView& server, const std::vector<std::string>& shas) {
   const keyspace::ScriptStore& scripts = server.path->keyspace.scripts();
   // The applied index does not cover a flush in the entry that is being applied.
   const uint64_t as_of = std::max(server.path->node.applied_index(), scripts.flushed_index());
   keyspace::ScriptStore::State found;
-  for (const std::string& sha : request.shas) {
+  for (const std::string& sha : shas) {
     if (keyspace::ScriptRef script = scripts.Find(sha).script) found.scripts.push_back(script);
   }
-  // The answer is never conclusive, because the caller rejects it if this node has missed a flush.
-  return {.number = as_of, .text = keyspace::ScriptStore::Encode(found)};
+  return {as_of, keyspace::ScriptStore::Encode(found)};
 }
-
-struct PeerRequestVisitor {
-  using MaybeAnswer = std::optional<peers::Answer>;
-
-  MaybeAnswer operator()(const ListClients& request) const {
-    const auto filter = connection::ParseClientFilter(request.args, {.kills = false});
-    return filter.ok() ? MaybeAnswer(ListHere(server, *filter, nullptr)) : std::nullopt;
-  }
-  MaybeAnswer operator()(const KillClients& request) const {
-    const auto filter = connection::ParseClientFilter(request.args, {.kills = true});
-    return filter.ok() ? MaybeAnswer(KillHere(server, *filter, nullptr)) : std::nullopt;
-  }
-  MaybeAnswer operator()(const UnblockClient& request) const {
-    return UnblockHere(server, request);
-  }
-  MaybeAnswer operator()(const PauseClients& request) const { return PauseHere(server, request); }
-  MaybeAnswer operator()(const FindRedirectTarget& request) const {
-    return peers::Answer{.conclusive = server.clients->Issued(request.id),
-                         .number = server.invalidations->AdmitTarget(from, request.id) ? 1u : 0u};
-  }
-  MaybeAnswer operator()(const FindScripts& request) const {
-    return FindScriptsHere(server, request);
-  }
-
-  const ServerView& server;
-  raft::NodeId from;
-};
 
 }  // namespace
 
-peers::Answer ListHere(const ServerView& server, const ClientFilter& filter,
-                       const commands::SessionView* caller) {
-  peers::Answer answer{.conclusive = NamesOwnClients(server, filter)};
+ClientLines ListHere(const ServerView& server, const ClientFilter& filter,
+                     const commands::SessionView* caller) {
+  ClientLines answer{.conclusive = NamesOwnClients(server, filter)};
   for (const commands::ClientInfo& client : server.clients->List(filter, NowMs(server))) {
     const bool is_caller = caller != nullptr && client.id == caller->id();
     answer.text += FormatClientInfo(is_caller ? DescribeSelf(*caller) : client);
@@ -79,20 +49,20 @@ peers::Answer ListHere(const ServerView& server, const ClientFilter& filter,
   return answer;
 }
 
-peers::Answer KillHere(const ServerView& server, const ClientFilter& filter,
-                       commands::SessionView* caller) {
+ClientCount KillHere(const ServerView& server, const ClientFilter& filter,
+                     commands::SessionView* caller) {
   if (caller != nullptr && filter.Matches(caller->Describe())) caller->CloseAfterReply();
   return {.conclusive = NamesOwnClients(server, filter),
-          .number = server.clients->Kill(filter, caller ? caller->id() : 0, NowMs(server))};
+          .count = server.clients->Kill(filter, caller ? caller->id() : 0, NowMs(server))};
 }
 
-peers::Answer UnblockHere(const ServerView& server, const UnblockClient& request) {
+ClientCount UnblockHere(const ServerView& server, const UnblockClient& request) {
   const bool unblocked = server.clients->Unblock(request.id, request.by_error);
-  if (unblocked) server.path->blocked.End(request.id, WaitEnd::kUnblocked);
-  return {.conclusive = server.clients->Issued(request.id), .number = unblocked ? 1u : 0u};
+  if (unblocked) server.path->EndWait(request.id, WaitEnd::kUnblocked);
+  return {.conclusive = server.clients->Issued(request.id), .count = unblocked ? 1u : 0u};
 }
 
-peers::Answer PauseHere(const ServerView& server, const PauseClients& request) {
+rpc::Nothing PauseHere(const ServerView& server, const PauseClients& request) {
   Dispatcher& dispatcher = server.path->dispatcher;
   if (!request.timeout_ms) {
     dispatcher.Unpause();
@@ -107,11 +77,25 @@ peers::Answer PauseHere(const ServerView& server, const PauseClients& request) {
   return {};
 }
 
-std::optional<peers::Answer> AnswerPeer(const ServerView& server, raft::NodeId from,
-                                        std::string_view request) {
-  const std::optional<PeerRequest> decoded = Decode<PeerRequest>(request);
-  if (!decoded) return std::nullopt;
-  return std::visit(PeerRequestVisitor{server, from}, *decoded);
+void ServePeers(const ServerView& server) {
+  const auto serve = [&server](const auto& method, auto handler) {
+    server.peers->Serve(method, std::move(handler), server.peers->service());
+  };
+  serve(kListClients, [&server](const CommandWords& args) -> Result<ClientLines> {
+    KIWI_ASSIGN_OR_RETURN(const auto filter, connection::ParseClientFilter(args, {.kills = false}));
+    return ListHere(server, filter, nullptr);
+  });
+  serve(kKillClients, [&server](const CommandWords& args) -> Result<ClientCount> {
+    KIWI_ASSIGN_OR_RETURN(const auto filter, connection::ParseClientFilter(args, {.kills = true}));
+    return KillHere(server, filter, nullptr);
+  });
+  serve(kUnblockClient, std::bind_front(UnblockHere, std::cref(server)));
+  serve(kPauseClients, std::bind_front(PauseHere, std::cref(server)));
+  serve(kFindScripts, std::bind_front(FindScriptsHere, std::cref(server)));
+  serve(kFindRedirectTarget, [&server](raft::NodeId from, uint64_t id) {
+    return ClientCount{.conclusive = server.clients->Issued(id),
+                       .count = server.invalidations->AdmitTarget(from, id) ? 1u : 0u};
+  });
 }
 
 }  // namespace kiwi::request

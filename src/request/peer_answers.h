@@ -2,9 +2,6 @@
 // own node has checked its permissions. Any thread may call these functions.
 #pragma once
 
-#include <optional>
-#include <string_view>
-
 #include "clients/peers/peer_calls.h"
 #include "commands/core/client_info.h"
 #include "commands/core/server_view.h"
@@ -14,15 +11,14 @@
 namespace kiwi::request {
 
 // `caller` is null if the client is connected to another node.
-peers::Answer ListHere(const commands::ServerView& server, const commands::ClientFilter& filter,
-                       const commands::SessionView* caller);
+ClientLines ListHere(const commands::ServerView& server, const commands::ClientFilter& filter,
+                     const commands::SessionView* caller);
 // A `caller` that matches is closed after its reply.
-peers::Answer KillHere(const commands::ServerView& server, const commands::ClientFilter& filter,
-                       commands::SessionView* caller);
-peers::Answer UnblockHere(const commands::ServerView& server, const UnblockClient& request);
-peers::Answer PauseHere(const commands::ServerView& server, const PauseClients& request);
-// Implements peers::PeerCalls::Callee.
-std::optional<peers::Answer> AnswerPeer(const commands::ServerView& server, raft::NodeId from,
-                                        std::string_view request);
+ClientCount KillHere(const commands::ServerView& server, const commands::ClientFilter& filter,
+                     commands::SessionView* caller);
+ClientCount UnblockHere(const commands::ServerView& server, const UnblockClient& request);
+rpc::Nothing PauseHere(const commands::ServerView& server, const PauseClients& request);
+// Registers the handlers with `server.peers`. `server` must outlive every call.
+void ServePeers(const commands::ServerView& server);
 
 }  // namespace kiwi::request

@@ -4,7 +4,6 @@
 #include <memory>
 #include <utility>
 
-#include "base/fields.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "clients/pubsub/invalidations.h"
@@ -12,7 +11,6 @@
 #include "commands/core/once_call.h"
 #include "request/admission.h"
 #include "request/command_recorder.h"
-#include "request/dispatcher.h"
 #include "request/errors.h"
 
 namespace kiwi::request {
@@ -37,7 +35,8 @@ uint64_t RedirectIdOf(commands::Args args) {
 }  // namespace
 
 std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
-  if (request.looked_up && batch.lookup == nullptr) return std::nullopt;
+  if (request.looked_up)
+    return batch.finish_lookup ? std::exchange(batch.finish_lookup, nullptr)() : std::nullopt;
   const commands::Args args = batch.ArgsOf(request);
   switch (request.command->spec->special) {
     case Special::kEvalSha:
@@ -56,60 +55,62 @@ std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
   }
 }
 
-Step PeerLookups::Ask(Batch& batch, Request& request, const PeerRequest& lookup) {
-  if (batch.has_pending_writes()) return Step::kEndPass;
+Step PeerLookups::AwaitRound(Batch& batch, Request& request, runtime::Future<Status> ended,
+                             std::function<std::optional<Step>()> finish) {
   request.looked_up = true;
-  batch.lookup = peers_.Ask(Encode(lookup), kShortPeerWaitMs);
-  batch.pass.needs_worker = true;  // The answers may be large.
-  const bool waits = peers_.Await(*batch.lookup, [this, &batch] { dispatcher_.Resume(batch); });
-  return waits ? Step::kBlocked : Step::kMoveToWorker;
+  batch.finish_lookup = std::move(finish);
+  batch.pass.needs_worker = true;  // The replies may be large.
+  return batch.Park(std::move(ended));
 }
 
 std::optional<Step> PeerLookups::LookUpScripts(Batch& batch, Request& request,
                                                commands::Args shas) {
-  if (!request.looked_up) {
-    constexpr size_t kShaLength = 40;
-    // The request shares its link with forwarded writes, so a client must not choose its size.
-    constexpr size_t kShasMax = 1000;
-    FindScripts missing;
-    for (const std::string_view sha : shas) {
-      if (missing.shas.size() == kShasMax) break;
-      if (sha.size() != kShaLength || scripts_.Find(sha).script != nullptr) continue;
-      std::string lower = AsciiLower(sha);
-      if (scripts_.Find(lower).script == nullptr) missing.shas.push_back(std::move(lower));
+  constexpr size_t kShaLength = 40;
+  // The request shares its link with other requests, so a client must not choose its size.
+  constexpr size_t kShasMax = 1000;
+  std::vector<std::string> missing;
+  for (const std::string_view sha : shas) {
+    if (missing.size() == kShasMax) break;
+    if (sha.size() != kShaLength || scripts_.Find(sha).script != nullptr) continue;
+    std::string lower = AsciiLower(sha);
+    if (scripts_.Find(lower).script == nullptr) missing.push_back(std::move(lower));
+  }
+  if (missing.empty()) return std::nullopt;
+  // Catch up first. The script may be in the log, and an earlier flush must not remove the copy.
+  if (const std::optional<Step> step = admission_.AdmitRead(batch, request)) return step;
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  std::ranges::sort(missing);
+  missing.erase(std::unique(missing.begin(), missing.end()), missing.end());
+  const peers::Round<FoundScripts> round = peers_.CallAll(kFindScripts, missing);
+  return AwaitRound(batch, request, round.ended, [this, outcome = round.outcome] {
+    for (const auto& [node, reply] : outcome->replies) {
+      keyspace::ScriptStore::State found;
+      if (!keyspace::ScriptStore::Decode(reply.scripts, &found).ok()) continue;
+      for (const keyspace::ScriptRef& script : found.scripts)
+        scripts_.Remember(script, reply.as_of);
     }
-    if (missing.shas.empty()) return std::nullopt;
-    // Catch up first. The script may be in the log, and an earlier flush must not remove the copy.
-    if (const std::optional<Step> step = admission_.AdmitRead(batch, request)) return step;
-    std::ranges::sort(missing.shas);
-    missing.shas.erase(std::unique(missing.shas.begin(), missing.shas.end()), missing.shas.end());
-    return Ask(batch, request, missing);
-  }
-  const std::shared_ptr<peers::Call> call = std::move(batch.lookup);
-  for (const auto& [node, answer] : call->outcome().answers) {
-    keyspace::ScriptStore::State found;
-    if (!keyspace::ScriptStore::Decode(answer.text, &found).ok()) continue;
-    for (const keyspace::ScriptRef& script : found.scripts)
-      scripts_.Remember(script, answer.number);
-  }
-  return std::nullopt;
+    return std::nullopt;
+  });
 }
 
 std::optional<Step> PeerLookups::LookUpTarget(Batch& batch, Request& request) {
   const uint64_t id = RedirectIdOf(batch.ArgsOf(request));
   if (id == 0 || clients_.Issued(id)) return std::nullopt;
-  if (!request.looked_up) return Ask(batch, request, FindRedirectTarget{id});
-  const std::shared_ptr<peers::Call> call = std::move(batch.lookup);
-  const peers::Outcome& outcome = call->outcome();
-  pubsub::RedirectTarget target;
-  for (const auto& [node, answer] : outcome.answers) {
-    if (answer.number != 0) target = {.id = id, .node = node};
-  }
-  batch.session().tracking().NoteLocated(target);
-  if (target.id != 0 || outcome.silent.empty()) return std::nullopt;
-  return recorder_.Reject(batch, request,
-                          std::string(kNoRedirectTargetError) + ", or belongs to " +
-                              outcome.NameSilent() + ", which did not answer");
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  const peers::Round<ClientCount> round = peers_.CallAll(kFindRedirectTarget, id);
+  const auto finish = [this, &batch, &request, id,
+                       outcome = round.outcome]() -> std::optional<Step> {
+    pubsub::RedirectTarget target;
+    for (const auto& [node, reply] : outcome->replies) {
+      if (reply.count != 0) target = {.id = id, .node = node};
+    }
+    batch.session().tracking().NoteLocated(target);
+    if (target.id != 0 || outcome->silent.empty()) return std::nullopt;
+    return recorder_.Reject(batch, request,
+                            std::string(kNoRedirectTargetError) + ", or belongs to " +
+                                peers::NameNodes(outcome->silent) + ", which did not answer");
+  };
+  return AwaitRound(batch, request, round.ended, finish);
 }
 
 }  // namespace kiwi::request

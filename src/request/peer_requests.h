@@ -14,7 +14,6 @@
 #include <string>
 #include <string_view>
 #include <tuple>
-#include <variant>
 #include <vector>
 
 #include "clients/connection/client_registry.h"
@@ -26,24 +25,18 @@ namespace kiwi::request {
 
 class Admission;
 class CommandRecorder;
-class Dispatcher;
 
-// How long a command waits for a member that does not answer. The short wait is for commands of
-// applications, whose clients often time out after a second.
-inline constexpr int64_t kPeerWaitMs = 1000;
-inline constexpr int64_t kShortPeerWaitMs = 500;
-
-// Answer::text holds the lines of CLIENT LIST.
-struct ListClients {
-  std::vector<std::string_view> args;  // The whole command.
-  static auto Fields(auto& r) { return std::tie(r.args); }
+// A reply is conclusive if only its node can have the clients that the request names.
+struct ClientLines {
+  bool conclusive = false;
+  std::string text = {};
+  static auto Fields(auto& r) { return std::tie(r.conclusive, r.text); }
 };
-// Answer::number counts the closed connections.
-struct KillClients {
-  std::vector<std::string_view> args;  // The whole command.
-  static auto Fields(auto& r) { return std::tie(r.args); }
+struct ClientCount {
+  bool conclusive = false;
+  uint64_t count = 0;
+  static auto Fields(auto& r) { return std::tie(r.conclusive, r.count); }
 };
-// Answer::number is 1 if the client was blocked.
 struct UnblockClient {
   uint64_t id = 0;
   bool by_error = false;
@@ -54,20 +47,23 @@ struct PauseClients {
   bool only_writes = false;
   static auto Fields(auto& r) { return std::tie(r.timeout_ms, r.only_writes); }
 };
-// Answer::number is 1 if the client is connected to the node.
-struct FindRedirectTarget {
-  uint64_t id = 0;
-  static auto Fields(auto& r) { return std::tie(r.id); }
+// It is never conclusive, because the caller rejects it if its node has missed a flush.
+struct FoundScripts {
+  raft::LogIndex as_of = 0;  // No SCRIPT FLUSH up to this index has removed the scripts.
+  std::string scripts;       // As by ScriptStore::Encode.
+  static auto Fields(auto& r) { return std::tie(r.as_of, r.scripts); }
 };
-// Answer::text holds the scripts, as by ScriptStore::Encode. No SCRIPT FLUSH up to the log index
-// Answer::number has removed them.
-struct FindScripts {
-  std::vector<std::string> shas;
-  static auto Fields(auto& r) { return std::tie(r.shas); }
-};
-// The order of the alternatives is part of the protocol (docs/formats.md).
-using PeerRequest = std::variant<ListClients, KillClients, UnblockClient, PauseClients,
-                                 FindRedirectTarget, FindScripts>;
+
+using CommandWords = std::vector<std::string_view>;
+inline constexpr rpc::Method<CommandWords, ClientLines> kListClients{"clients.list", 1s};
+inline constexpr rpc::Method<CommandWords, ClientCount> kKillClients{"clients.kill", 1s};
+inline constexpr rpc::Method<UnblockClient, ClientCount> kUnblockClient{"clients.unblock", 1s};
+inline constexpr rpc::Method<PauseClients> kPauseClients{"clients.pause", 1s};
+// The lookups serve the commands of applications, whose clients often time out after a second. They
+// take a client's id, and the SHA-1s of scripts.
+inline constexpr rpc::Method<uint64_t, ClientCount> kFindRedirectTarget{"clients.find", 500ms};
+inline constexpr rpc::Method<std::vector<std::string>, FoundScripts> kFindScripts{"scripts.find",
+                                                                                  500ms};
 
 // Asks the other members for the scripts of EVALSHA and SCRIPT EXISTS, and for the target of CLIENT
 // TRACKING REDIRECT. Thread-safe, but a batch may be passed in only by the thread that owns it.
@@ -76,16 +72,14 @@ class PeerLookups {
   // The collaborators must outlive every call.
   PeerLookups(peers::PeerCalls* peers, keyspace::ScriptStore* scripts,
               const connection::ClientRegistry* clients, Admission* admission,
-              Dispatcher* dispatcher, CommandRecorder* recorder)
+              CommandRecorder* recorder)
       : peers_(*peers),
         scripts_(*scripts),
         clients_(*clients),
         admission_(*admission),
-        dispatcher_(*dispatcher),
         recorder_(*recorder) {}
 
-  // Returns nullopt if the admitted request can run or be queued now. Step::kBlocked transfers
-  // ownership of `batch`.
+  // Returns nullopt if the admitted request can run or be queued now.
   std::optional<Step> Await(Batch& batch, Request& request) {
     using enum commands::Special;
     const commands::Special kind = request.command->spec->special;
@@ -98,14 +92,14 @@ class PeerLookups {
   std::optional<Step> LookUp(Batch& batch, Request& request);
   std::optional<Step> LookUpScripts(Batch& batch, Request& request, commands::Args shas);
   std::optional<Step> LookUpTarget(Batch& batch, Request& request);
-  // Sends `lookup`. When the request runs again, Batch::lookup holds the ended call.
-  Step Ask(Batch& batch, Request& request, const PeerRequest& lookup);
+  // Lets the batch wait for `ended`. Before the request runs again, `finish` uses the replies.
+  static Step AwaitRound(Batch& batch, Request& request, runtime::Future<Status> ended,
+                         std::function<std::optional<Step>()> finish);
 
   peers::PeerCalls& peers_;
   keyspace::ScriptStore& scripts_;
   const connection::ClientRegistry& clients_;
   Admission& admission_;
-  Dispatcher& dispatcher_;
   CommandRecorder& recorder_;
 };
 

@@ -63,7 +63,7 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
     // still depend on the connection's user, protocol and subscriptions. All commands that change
     // this state have the flag kNoScript.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
-    if (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish)) {
+    if (command.Is(commands::kReadOnly)) {
       if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;
       return batch.LeaveToApplier(request, RequestState::kRead);
     }
@@ -135,7 +135,11 @@ Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
   Lookups lookups;
   Attempt(batch.session(), call, Now(&due), &lookups, /*deferred=*/nullptr, reply,
           /*script=*/nullptr, &*batch.detached);
-  if (batch.detached->suspend) return Step::kSuspend;
+  if (auto awaited = std::exchange(batch.detached->awaited, std::nullopt)) {
+    // A blocked client is sent its push messages, which must not overtake earlier replies.
+    batch.session().record->SetFlag(connection::ClientRecord::kBlocked, replies.empty());
+    return batch.Park(*std::move(awaited));
+  }
   if (MustExpireFirst(batch, request, due)) {
     replies.resize(begin);
     return ExpireFirst(batch, request, due);
@@ -367,47 +371,10 @@ Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKe
 
 // --- KeyspaceAccess ---
 
-namespace {
-
-// Blocks a worker until this node may serve a linearizable read.
-class ReadBarrier final : private raft::ReadWaiter {
- public:
-  // Returns false if the node refuses the read. Call this once.
-  bool Pass(raft::Node& node) {
-    KIWI_DCHECK(!HoldsStripes(), "a thread that holds stripes must not wait");
-    node.AwaitRead(this);
-    for (;;) {
-      {
-        MutexLock lock(mu_);
-        if (!answered_) changed_.WaitFor(mu_, std::chrono::milliseconds(1));
-        if (answered_) return ready_;
-      }
-      node.ApplyCommitted(MayBlock::kYes);  // There may be no other worker to apply the entries.
-    }
-  }
-
- private:
-  void ReadReady(raft::ReadProof /*proof*/) override { Answer(/*ready=*/true); }
-  void ReadRefused() override { Answer(/*ready=*/false); }
-  void Answer(bool ready) {
-    MutexLock lock(mu_);
-    answered_ = true;
-    ready_ = ready;
-    changed_.NotifyAll();
-  }
-
-  Mutex mu_;
-  CondVar changed_;
-  bool answered_ KIWI_GUARDED_BY(mu_) = false;
-  bool ready_ KIWI_GUARDED_BY(mu_) = false;
-};
-
-}  // namespace
-
 void KeyspaceAccess::Read(int db, keyspace::StripeSet stripes,
                           FunctionRef<void(keyspace::Db&)> read) {
   // This read proposes no deletions. The replicated clock decides which keys have expired.
-  keyspace::DueKeys due(&node_.running_clock());
+  keyspace::DueKeys due = reads_.NewDueKeys();
   const auto read_now = [&] {
     keyspace::Db view(keyspace_, db, reads_.Now(&due));
     read(view);
@@ -426,7 +393,7 @@ Status KeyspaceAccess::CatchUp() {
   // Inside a transaction the thread must not block. It does not need to, because EXEC has already
   // been admitted as a read or a write.
   if (ThreadMayBlock() == MayBlock::kNo) return {};
-  if (node_.ReadAllowed() || ReadBarrier().Pass(node_)) return {};
+  if (node_.ReadAllowed() || node_.ReadBarrier().Wait(node_.runtime().Never()).ok()) return {};
   return {StatusCode::kBusy,
           "this node may lack acknowledged writes, because it reaches no leader or lags too far "
           "behind. Use another node, or accept the loss with kiwi-ctl backup --stale"};

@@ -69,7 +69,9 @@ class ReadPath {
   // stripe locks, so that the timestamp is not older than the data. `due`, which may be null,
   // collects the expired keys that the read encounters.
   keyspace::AccessContext Now(keyspace::DueKeys* due) const;
-  keyspace::DueKeys NewDueKeys() const { return keyspace::DueKeys(&node_->running_clock()); }
+  keyspace::DueKeys NewDueKeys() const {
+    return keyspace::DueKeys(&node_->running_clock(), node_->ReceivedTimeMs());
+  }
   // Sets the replicated time that reads record as a key's last access. The cron calls this several
   // times a second.
   void SetAccessSecond(int64_t second) {

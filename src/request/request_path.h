@@ -11,6 +11,7 @@
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
 #include "request/maxmemory.h"
+#include "request/parked_batches.h"
 #include "request/peer_requests.h"
 #include "request/read_path.h"
 #include "request/script_runner.h"
@@ -20,8 +21,7 @@ namespace kiwi::request {
 
 // All members are thread-safe.
 struct RequestPath {
-  // All pointed-to objects must outlive every call. Only `keyspace`, `node` and `users` must
-  // already be constructed when the RequestPath is created.
+  // All pointed-to objects must outlive every call.
   struct Dependencies {
     keyspace::Keyspace* keyspace;
     raft::Node* node;
@@ -37,7 +37,9 @@ struct RequestPath {
     const ClientGate* gate;
     Breaker* breaker;
     Dispatcher* dispatcher;
+    BlockedClients* blocked;
     Backpressure* backpressure;
+    memory::Pressure* pressure;
     Stats* stats;
     bool cluster_enabled;
     CommandRecorder::OnSlow on_slow;
@@ -54,10 +56,12 @@ struct RequestPath {
         gate(*in.gate),
         breaker(*in.breaker),
         dispatcher(*in.dispatcher),
+        blocked(*in.blocked),
         backpressure(*in.backpressure),
+        pressure(*in.pressure),
         recorder(in.stats, in.monitors, &in.users->log(), in.audit, in.clock,
                  std::move(in.on_slow)),
-        memory(&keyspace, &node, in.stats, std::move(in.near_memory_limit)),
+        memory(&keyspace, &node, in.pressure, in.stats, std::move(in.near_memory_limit)),
         redirect(&node, &keyspace.slots()),
         authorizer(&node, &keyspace, in.users, &gate, &recorder),
         admission(&node, &authorizer, &gate, &keyspace, in.cluster_enabled ? &redirect : nullptr,
@@ -67,13 +71,15 @@ struct RequestPath {
         scripts(&keyspace, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
-        lookups(&peers, &keyspace.scripts(), in.clients, &admission, &dispatcher, &recorder),
-        replica_waits(&node, in.clock, &dispatcher),
-        slot_waits(&keyspace.slots(), in.clock, &dispatcher),
-        blocked(&keyspace, in.clock, &dispatcher),
-        blocking(&keyspace, &blocked, &replica_waits, &dispatcher, &reads, &recorder,
-                 &node.running_clock()) {}
+        lookups(&peers, &keyspace.scripts(), in.clients, &admission, &recorder),
+        parked(&node.runtime(), &dispatcher),
+        blocking(&keyspace, &blocked, &node, &dispatcher, &reads, &recorder) {}
 
+  // Ends the wait of a client that has been marked as closed or unblocked.
+  void EndWait(uint64_t client_id, WaitEnd end) {
+    blocked.End(client_id, end);
+    parked.Interrupt(client_id);
+  }
   void AddStats(const net::LoopPool& loops, metrics::Report& out);
 
   keyspace::Keyspace& keyspace;
@@ -84,7 +90,9 @@ struct RequestPath {
   const ClientGate& gate;
   Breaker& breaker;
   Dispatcher& dispatcher;
+  BlockedClients& blocked;
   Backpressure& backpressure;
+  memory::Pressure& pressure;
 
   CommandRecorder recorder;
   MemoryLimiter memory;
@@ -96,9 +104,7 @@ struct RequestPath {
   ScriptRunner scripts;
   TransactionRunner transactions;
   PeerLookups lookups;
-  ReplicaWaits replica_waits;
-  SlotWaits slot_waits;
-  BlockedClients blocked;
+  ParkedBatches parked;
   BlockingController blocking;
 };
 

@@ -47,11 +47,12 @@ bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& t
   return !brings_text;
 }
 
-// Returns true if a message from the script could overtake an earlier PUBLISH of the same pass.
-// That PUBLISH is sent only when this node applies the entry, and other nodes may have run the
-// script by then.
-bool MayOvertakePublish(const Batch& batch, Args args, const ScriptTarget& target) {
-  return batch.pass.attached_reads > 0 && MayPublish(args, target);
+// Returns true if the script should go to the log without a first attempt as a read. After pending
+// writes, that attempt would cost a commit, which is worth more than logging a short script.
+bool IsLoggedAtOnce(const Batch& batch, const keyspace::ProgramHabits& habits) {
+  return habits.writes.load(std::memory_order_relaxed) ||
+         (batch.has_pending_writes() && !habits.slow.load(std::memory_order_relaxed) &&
+          habits.deterministic.load(std::memory_order_relaxed));
 }
 
 }  // namespace
@@ -62,13 +63,18 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
   if (!may_write && batch.has_pending_writes()) return Attach(batch, request, target);
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
-  if (may_write && target.program->habits->writes.load(std::memory_order_relaxed) &&
+  if (may_write && IsLoggedAtOnce(batch, *target.program->habits) &&
       admission_->WriteError(batch.session(), request).empty()) {
     return Log(batch, request, target);
   }
 
   if (batch.has_pending_writes()) return Step::kEndPass;
   if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
+  // The proof of freshness does not cover the lookup above, and a function can be replaced.
+  if (target.script == nullptr &&
+      commands::FindScript(args, keyspace_->scripts()).program != target.program) {
+    return Step::kEndPass;
+  }
   // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
   // turns out to write.
   request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
@@ -167,6 +173,8 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       resp::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
+    if (!run.deterministic)
+      target.program->habits->deterministic.store(false, std::memory_order_relaxed);
     // Check for moved hash slots only after the script has run. A script without keys holds no
     // stripe lock, so slots can move while it runs.
     if (reads_->SlotsChanged(batch)) {
@@ -207,12 +215,10 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& req
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
                                                        Args args,
                                                        const ScriptTarget& target) const {
-  const bool may_publish = MayPublish(args, target);
   const std::string receivers = commands::ReceiverCounts::Encode(
-      *pubsub_, may_publish ? commands::ScriptInputs(args) : Args());
+      *pubsub_, MayPublish(args, target) ? commands::ScriptInputs(args) : Args());
   ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
-  if (may_publish) admission.barrier = pubsub_->Barrier();
   return commands::LoggedScriptArgs(
       args, batch.requests.Keep(LoggedScriptName(args, target, batch.session().user(), admission)));
 }
@@ -233,7 +239,6 @@ std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, A
 // instead if the request must wait or has been rejected.
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
                                           const ScriptTarget& target) {
-  if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
   if (std::optional<Step> step = AdmitFlags(batch, request, target)) return step;
   std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target);
   if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
@@ -251,7 +256,6 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
   QueuedCommands& queue = batch.session().multi.queue;
   size_t writes = 0;
   size_t logged_bytes = batch.session().multi.bytes();
-  bool may_publish = false;
   for (size_t i = 0; i < queue.size(); ++i) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
     if (!queued.is_write()) continue;
@@ -267,7 +271,6 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     } else if (target.script != nullptr && !target.replicated) {
       new_scripts.try_emplace(target.name, target);
     }
-    if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
     if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
     // Reject the whole transaction now. If this script ran out of memory after an earlier write,
     // the transaction would be left half done.
@@ -275,29 +278,12 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
       return recorder_->Reject(batch, exec, kOutOfMemoryError);
     }
     memory_->Expect(batch, ExtraBytes(target));
-    may_publish = may_publish || MayPublish(args, target);
     queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target));
     logged_bytes += queued.logged_args[1].size();
     if (const std::optional<Step> step = admission_->AdmitSize(batch, exec, logged_bytes))
       return step;
   }
-  if (may_publish) LogQueuedMessages(batch);
   return std::nullopt;
-}
-
-// Logs the transaction's PUBLISH commands, so that they stay in order with the messages that its
-// scripts publish.
-void ScriptRunner::LogQueuedMessages(Batch& batch) const {
-  const std::string_view barrier = batch.requests.Keep(std::to_string(pubsub_->Barrier()));
-  QueuedCommands& queue = batch.session().multi.queue;
-  for (size_t i = 0; i < queue.size(); ++i) {
-    const QueuedCommands::Queued& queued = queue.commands()[i];
-    if (!queued.command->Is(commands::Special::kPublish)) continue;
-    const uint64_t receivers = pubsub_->Receivers(PublishedKind(*queued.command), queued.args[1]);
-    queue.SetLoggedArgs(i,
-                        LoggedPublishArgs(*queued.command, queued.Args(),
-                                          batch.requests.Keep(std::to_string(receivers)), barrier));
-  }
 }
 
 bool ScriptRunner::MayWrite(const commands::Command& command, Args args) const {

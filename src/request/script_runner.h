@@ -42,7 +42,7 @@ class ScriptRunner {
   // Rejects a script call inside MULTI if the script declares that it writes and this node is
   // refusing writes. Otherwise returns nullopt.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
-  // Computes the logged form of the scripts and PUBLISH commands that `exec` will run. The caller
+  // Computes the logged form of the scripts that `exec` will run. The caller
   // must first reserve the transaction's memory. Returns a step if EXEC must wait or has been
   // rejected.
   std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
@@ -66,7 +66,6 @@ class ScriptRunner {
   std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
                                            commands::Args args,
                                            const commands::ScriptTarget& target) const;
-  void LogQueuedMessages(Batch& batch) const;
 
   keyspace::Keyspace* const keyspace_;
   commands::PubsubView* const pubsub_;

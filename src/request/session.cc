@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <memory>
-#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -12,8 +11,6 @@
 #include "base/log.h"
 #include "base/splices.h"
 #include "base/thresholds.h"
-#include "commands/core/args.h"
-#include "commands/core/renames.h"
 #include "net/loop_pool.h"
 #include "net/resp/reply_writer.h"
 #include "request/admission.h"
@@ -25,23 +22,12 @@
 
 namespace kiwi::request {
 
-using commands::Command;
-using commands::CommandTable;
-using scheduler::Priority;
-
 namespace {
 
 // While a batch is in flight, the session reads ahead up to this many bytes.
 constexpr size_t kMaxInputAhead = 64 << 10;
 // Replies of at least this many bytes are moved to the connection instead of copied.
 constexpr size_t kLargeReplies = 64 << 10;
-
-// Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
-// body.
-bool IsHttp(std::string_view command) {
-  return commands::EqualsIgnoreCase(command, "post") ||
-         commands::EqualsIgnoreCase(command, "host:");
-}
 
 // Moves the replies of a pass to the connection's output.
 void MoveReplies(PassOutcome& outcome, net::Connection& connection) {
@@ -72,6 +58,7 @@ Session::Session(const SessionServices* services, net::Connection* connection,
              &connection->loop(), this),
       batch_(&path_, &state_, this),
       tracer_(&batch_, services->stages),
+      parser_(&path_.keyspace, &state_, services->stats),
       last_active_ms_(record_->endpoint.created_ms) {
   connection_->SetHandler(this);
   home_->Add(this);
@@ -91,7 +78,7 @@ void Session::OnInput(net::Connection& connection) {
   last_active_ms_ = now_ns / 1'000'000;
   if (in_flight_) {
     if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
-    return WatchBlocked();
+    return WatchInFlight();
   }
   Pump(now_ns);
 }
@@ -109,7 +96,7 @@ void Session::OnEndOfInput(net::Connection&) {
   if (!in_flight_) {
     Pump(SystemClock().MonotonicNs());
   } else {
-    WatchBlocked();
+    WatchInFlight();
   }
 }
 
@@ -126,7 +113,7 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   EndUnread(now_ns);
   connection_ = nullptr;
   state_.NoteClosed();
-  if (in_flight_) path_.blocked.End(id(), WaitEnd::kClosed);
+  if (in_flight_) path_.EndWait(id(), WaitEnd::kClosed);
   if (in_flight_ || batch_.outcome.deferred.pending()) {
     home_->loop().Hold();
     holds_loop_ = true;
@@ -150,7 +137,7 @@ void Session::DeleteIfDone() {
   // Refresh records that in the audit log.
   if (services_.audit->enabled()) (void)state_.login.Refresh();
   // If the client was woken from a blocking command, pass its turn to the next waiting client.
-  path_.blocked.CommandDone(batch_, BlockedClients::Outcome::kFailed);
+  path_.blocked.Leave(batch_);
   const std::unique_ptr<Session> owned(this);
 }
 
@@ -170,10 +157,11 @@ void Session::Pump(int64_t now_ns) {
     SendPushes(now_ns / 1'000'000);
     batch_.Reset();
     tracer_.BeforeParsing();
-    if (parse_failed_ || !ParseBatch()) {
+    const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests);
+    if (OverInputLimit() || !any) {
       if (state_.input_ended()) {
         connection_->CloseAfterFlush();
-      } else if (!parse_failed_) {
+      } else if (!parser_.failed()) {
         connection_->ResumeReading();
       }
       UpdateRecord();
@@ -188,97 +176,6 @@ void Session::Pump(int64_t now_ns) {
   }
   Submit(now_ns, /*again=*/false);
   if (connection_->input().size() < kMaxInputAhead) connection_->ResumeReading();
-}
-
-// Fills the batch from the input. Returns false if there is no request to run.
-bool Session::ParseBatch() {
-  bool any = ParseInput();
-  while (!any && !parse_failed_ && connection_->input().Pull(parser_.bytes_wanted())) {
-    any = ParseInput();
-  }
-  connection_->SetReadHint(parser_.bytes_wanted());
-  return !OverInputLimit() && any;
-}
-
-bool Session::ParseInput() {
-  const std::string_view input = connection_->input().data();
-  if (input.empty()) return false;
-  // The importer is exempt, like a master in Redis: a document or one element cannot be split.
-  const bool imports = state_.import_id() != 0 && state_.import_id() == path_.keyspace.import_id();
-  const int64_t bulk_max = imports
-                               ? keyspace::kStringBytesMax
-                               : path_.keyspace.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
-  // The result can be ignored: if the ACL user was deleted, the batch runner refuses the requests.
-  (void)state_.login.Refresh();
-  const bool authenticated = state_.authenticated();
-  const resp::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
-                                     .authenticated = authenticated};
-  // Until the client has authenticated, parse one request per batch, because an AUTH lifts the
-  // parser limits for the requests after it.
-  const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
-  Requests& requests = batch_.requests;
-  std::vector<std::string_view>& parsed = requests.parsed_args();
-  const commands::Renames renames = commands::Renames::Local();
-  const uint64_t hash_seed = path_.keyspace.hash_seed();
-  size_t used = 0;
-  while (requests.size() < max_requests && used < kMaxBatchBytes) {
-    const size_t first = parsed.size();
-    size_t consumed = 0;
-    const auto status = parser_.Next(input.substr(used), limits, &parsed, &consumed);
-    if (status == resp::ParseStatus::kNeedMore) {
-      used += consumed;
-      break;
-    }
-    if (status == resp::ParseStatus::kError) {
-      parse_failed_ = true;
-      break;
-    }
-    used += consumed;
-    if (parsed.size() == first) continue;  // Skip an empty request.
-    const std::span args = std::span(parsed).subspan(first);
-    const Command* command =
-        renames.empty() ? CommandTable::Get().Find(args) : renames.Translate(args);
-    if (command == nullptr && IsHttp(args[0])) {
-      CloseHttpClient();
-      return false;
-    }
-    if (command != nullptr && command->Is(commands::kInternal)) command = nullptr;
-    const Priority priority = state_.PriorityOf(command);
-    // All requests in a batch must have the same priority, so leave this one for the next batch.
-    if (!requests.empty() && priority != requests.priority()) {
-      parsed.resize(first);
-      used -= consumed;
-      break;
-    }
-    requests.Add(command, first, priority, hash_seed);
-    // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
-    if (command != nullptr && command->spec->ends_batch) break;
-  }
-  connection::ClientRecord::Count(record_->input_bytes, used);
-  services_.stats->Local().Add(Counter::kInputBytes, used);
-  if (used > 0 || !requests.empty()) requests.TakeInput(*connection_, used);
-  if (parse_failed_) {
-    protocol_error_ = parser_.error();
-    requests.AddProtocolError(protocol_error_);
-    connection_->PauseReading();
-  }
-  return !requests.empty();
-}
-
-// Closes a connection that has sent an HTTP request. As in Redis, commands that arrived in the same
-// read are not run.
-void Session::CloseHttpClient() {
-  static LogLimiter limiter(60'000);
-  if (limiter.Due()) {
-    KIWI_LOG(kWarn,
-             "possible attack: a client sent an HTTP request (POST or Host:) to the port for Redis "
-             "clients. A web page may be trying to run commands through somebody's browser. The "
-             "connection was closed client={}",
-             record_->endpoint.address);
-  }
-  batch_.Reset();
-  parse_failed_ = true;
-  connection_->Close({StatusCode::kInvalidArgument, "the client speaks HTTP"});
 }
 
 void Session::BeginPass(int64_t now_ns) {
@@ -306,12 +203,13 @@ void Session::Submit(int64_t now_ns, bool again) {
   BeginPass(now_ns);  // Time spent in CLIENT PAUSE does not count toward the pass.
   const SubmitResult result = path_.dispatcher.Submit(batch_);
   channel_wait_id_ = result.wait_id;
-  if (!result.paused) return;
-  paused_ = true;
-  record_->SetFlag(connection::ClientRecord::kBlocked, true);
-  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
-  pause_position_ = home_->Wait(this);
-  WatchBlocked();
+  if (result.paused) {
+    paused_ = true;
+    record_->SetFlag(connection::ClientRecord::kBlocked, true);
+    home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+    pause_position_ = home_->Wait(this);
+  }
+  WatchInFlight();
 }
 
 void Session::LeavePause() {
@@ -343,6 +241,7 @@ void Session::RunOnLoop() {
     DeleteIfDone();
     return;
   }
+  connection_->HoldInput(0);
   if (state_.exceeded_limit() != ClientLimit::kNone) return CloseOver(state_.exceeded_limit());
   if (state_.login.delayed()) [[unlikely]]
     connection_->Suspend(state_.login.TakeDelayMs());
@@ -525,6 +424,8 @@ std::pair<std::string_view, Counter> OptionAndCounterOf(ClientLimit limit) {
       return {"client-query-buffer-limit", Counter::kInputLimitCloses};
     case ClientLimit::kClientsMemory:
       return {"maxmemory-clients", Counter::kEvictedClients};
+    case ClientLimit::kContainer:
+      return {"the memory of the container", Counter::kEvictedClients};
     default:
       return {"client-output-buffer-limit", Counter::kOutputLimitCloses};
   }
@@ -561,7 +462,7 @@ bool Session::OverInputLimit() {
 void Session::AwaitReader(int64_t now_ns) {
   if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
   NoteReadAhead(connection_->input().size());
-  const bool wanted = !parse_failed_ && !state_.closing() && read_ahead_ < InputLimit();
+  const bool wanted = !parser_.failed() && !state_.closing() && read_ahead_ < InputLimit();
   const int64_t others = path_.backpressure.read_ahead.load(std::memory_order_relaxed) -
                          static_cast<int64_t>(read_ahead_);
   if (wanted && others <= kReadAheadOfOthers) {
@@ -580,10 +481,15 @@ void Session::NoteReadAhead(size_t bytes) {
   read_ahead_ = bytes;
 }
 
-// Keeps reading from a blocked or paused client, as Redis does. Otherwise its disconnect would go
-// unnoticed.
-void Session::WatchBlocked() {
-  if (!in_flight_ || !record_->Has(connection::ClientRecord::kBlocked)) return;
+// Charges the input of a batch in flight to the loop, unless its client is blocked or paused. From
+// such a client it keeps reading, as Redis does. Otherwise its disconnect would go unnoticed.
+void Session::WatchInFlight() {
+  if (!in_flight_) return;
+  if (!record_->Has(connection::ClientRecord::kBlocked)) {
+    return connection_->HoldInput(record_->argument_bytes.load(std::memory_order_relaxed) +
+                                  connection_->input().size());
+  }
+  connection_->HoldInput(0);
   if (state_.input_ended()) {
     // A detached call ends by itself (DetachedCall::abandoned).
     if (paused_ || record_->Has(connection::ClientRecord::kWaits))
@@ -680,8 +586,11 @@ void Session::Tick(int64_t now_ms) {
   }
   if (!in_flight_) UpdateRecord();
   UpdateUnsent();
-  WatchBlocked();
+  WatchInFlight();
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
+  if (path_.pressure.Sheds(stuck_unsent_) && connection_->unsent_bytes() >= stuck_unsent_)
+    return CloseOver(ClientLimit::kContainer);
+  if (connection_->queued()) last_active_ms_ = now_ms;
   if (IsStuck(now_ms)) return CloseOver(ClientLimit::kQueryBuffer);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);
   if (idle && path_.gate.EndsConnection(record_->endpoint.created_ms, now_ms)) {

@@ -8,15 +8,14 @@
 
 #include <cstdint>
 #include <memory>
-#include <string>
 #include <string_view>
 
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 #include "clients/connection/push_queue.h"
 #include "net/connection.h"
-#include "net/resp/request_parser.h"
 #include "request/batch.h"
+#include "request/batch_parser.h"
 #include "request/batch_runner.h"
 #include "request/dispatcher.h"
 #include "request/session_state.h"
@@ -60,9 +59,6 @@ class Session final : public net::Connection::Handler,
  private:
   // --- the cycle of a batch ---
   void Pump(int64_t now_ns);
-  bool ParseBatch();
-  bool ParseInput();
-  void CloseHttpClient();
   void Submit(int64_t now_ns, bool again);
   void BeginPass(int64_t now_ns);
   void RunOnLoop() override;
@@ -88,7 +84,7 @@ class Session final : public net::Connection::Handler,
   void AwaitReader(int64_t now_ns);
   void NoteReadAhead(size_t bytes);
   void EndUnread(int64_t now_ns);
-  void WatchBlocked();
+  void WatchInFlight();
   bool IsStuck(int64_t now_ms);
   size_t UnsentBytes() const;
   connection::OutputLimit OutputLimitOfClass() const;
@@ -114,10 +110,8 @@ class Session final : public net::Connection::Handler,
   ClientBatch batch_;
 
   BatchTracer tracer_;
-  resp::RequestParser parser_;
-  std::string protocol_error_;
-  bool parse_failed_ = false;
-  bool in_flight_ = false;  // The batch is in any state but IDLE (batch.h).
+  BatchParser parser_;
+  bool in_flight_ = false;  // The batch is paused, or not IDLE (batch.h).
   bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
   // Set if the batch had to wait because its queue in the priority channel was full.
@@ -131,7 +125,7 @@ class Session final : public net::Connection::Handler,
   int64_t unread_since_ns_ = 0;
   size_t read_ahead_ = 0;       // The session's share of Backpressure::read_ahead.
   int64_t stuck_since_ms_ = 0;  // When IsStuck last saw progress.
-  size_t stuck_unsent_ = 0;
+  size_t stuck_unsent_ = 0;     // The unsent bytes at the last tick.
   size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.
   int64_t reply_peak_since_ms_ = 0;
 };

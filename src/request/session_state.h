@@ -128,7 +128,7 @@ class Login {
 };
 
 // Identifies which limit a client has exceeded. The server disconnects such a client.
-enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory };
+enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory, kContainer };
 
 class SessionState final : public commands::SessionView {
  public:
@@ -162,6 +162,7 @@ class SessionState final : public commands::SessionView {
   // then closes without answering.
   bool CheckReplyBytes(size_t bytes);
   size_t ReplyBytesMax() const;  // The most that CheckReplyBytes accepts.
+  void NoteExceeded(ClientLimit limit) { exceeded_limit_ = limit; }
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
 
   // --- requests ---
@@ -244,7 +245,7 @@ class SessionState final : public commands::SessionView {
   pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
   replicas::ReplicaClient& replica() override { return replica_; }
   pubsub::ClientTracking& tracking() override { return tracking_; }
-  std::vector<std::shared_ptr<peers::Call>>& peer_calls() override { return peer_calls_; }
+  std::vector<runtime::Future<Status>>& reply_holds() override { return reply_holds_; }
 
  private:
   const SessionServices& services_;
@@ -269,7 +270,7 @@ class SessionState final : public commands::SessionView {
   pubsub::Subscriptions subscriptions_;
   pubsub::ClientTracking tracking_;
   replicas::ReplicaClient replica_;
-  std::vector<std::shared_ptr<peers::Call>> peer_calls_;
+  std::vector<runtime::Future<Status>> reply_holds_;
 };
 
 }  // namespace kiwi::request

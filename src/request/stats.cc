@@ -389,6 +389,14 @@ void AddCounterStats(const Stats& stats, metrics::Report& out) {
   rows.With("result", "hit").Resettable("keyspace_hits", kLookups, count(Counter::kKeyspaceHits));
   rows.With("result", "miss")
       .Resettable("keyspace_misses", kLookups, count(Counter::kKeyspaceMisses));
+  constexpr metrics::Metric kFollowerReads = {
+      "kiwi_follower_reads_total",
+      "Linearizable reads on a follower: served under its read lease, or after asking the leader."};
+  rows.With("result", "local")
+      .Resettable("follower_reads_local", kFollowerReads, count(Counter::kFollowerReadsLocal));
+  rows.With("result", "fallback")
+      .Resettable("follower_reads_fallback", kFollowerReads,
+                  count(Counter::kFollowerReadsFallback));
   rows.Resettable("total_error_replies",
                   {"kiwi_error_replies_total", "Error replies sent to clients."},
                   count(Counter::kErrorReplies));

@@ -111,6 +111,8 @@ enum class Counter : uint8_t {
   kInputLimitCloses,
   kOutputLimitCloses,
   kStaleReadsRefused,
+  kFollowerReadsLocal,
+  kFollowerReadsFallback,
   // Counts critical-priority requests. The counters for the lower priorities follow in order.
   kRequests,
   // Must stay last, because kCounterCount depends on it.
@@ -318,9 +320,6 @@ class StageStats {
       : command_count_(command_count),
         blocks_([command_count] { return std::make_unique<StageBlock>(command_count); }) {}
 
-  // Applies the option metrics.stages. While it is off, no batch is sampled.
-  void SetEnabled(bool on) { enabled_.store(on, std::memory_order_relaxed); }
-  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
   StageBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
 
   using Sums = std::array<metrics::HistogramSum, kStageCount>;
@@ -336,7 +335,6 @@ class StageStats {
 
  private:
   const int command_count_;
-  std::atomic<bool> enabled_{true};
   metrics::ThreadBlocks<StageBlock> blocks_;
 };
 

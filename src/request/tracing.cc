@@ -67,7 +67,7 @@ ReadKind KindOfReads(const Batch& batch) {
     case commands::ReadLevel::kAny:
       return ReadKind::kAny;
   }
-  return batch.pass.read_grant == ReadGrant::kLease ? ReadKind::kLease : ReadKind::kReadIndex;
+  return batch.pass.read_grant == ReadGrant::kQuorum ? ReadKind::kReadIndex : ReadKind::kLease;
 }
 
 }  // namespace
@@ -159,7 +159,7 @@ void BatchTracer::FinishStages() {
   if (span_ != nullptr) AddStageSpans(stages);
   // Record only the regularly sampled batches. Including those that clients chose to trace would
   // bias the histograms.
-  if (picked_ && stages_.enabled()) RecordStages(stages);
+  if (picked_) RecordStages(stages);
   times.NextPass();
   // The following passes only send deferred replies, so they are not timed.
   if (batch_.outcome.deferred.pending()) times.sampled = false;

@@ -29,8 +29,8 @@ class BatchTracer {
   // Decides whether the next batch is timed.
   void BeforeParsing() {
     picked_ = batches_ % kTimedBatches == 0;
-    batch_.outcome.times.sampled = picked_ && stages_.enabled();
-    if (batch_.outcome.times.sampled) batch_.outcome.times.begun = Ticks::Now();
+    batch_.outcome.times.sampled = picked_;
+    if (picked_) batch_.outcome.times.begun = Ticks::Now();
   }
   // Decides whether the batch, which is not empty, is traced.
   void AfterParsing() {

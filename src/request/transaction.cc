@@ -51,6 +51,13 @@ void QueuedCommands::ResolveDatabases(int db, int databases) {
   }
 }
 
+void QueuedCommands::LogMessages() {
+  for (Queued& queued : commands_) {
+    queued.logged_message = queued.command->Is(commands::Special::kPublish);
+    Count(queued);
+  }
+}
+
 void QueuedCommands::Clear() { *this = {}; }
 
 void QueuedCommands::Count(const Queued& queued) {

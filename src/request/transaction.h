@@ -24,11 +24,12 @@ class QueuedCommands {
     std::vector<std::string> args;
     int db = 0;           // Set by ResolveDatabases.
     std::string refusal;  // If set, EXEC replies with this error and skips the command.
-    // The logged form of a script or a PUBLISH. Empty for other commands.
+    // The logged form of a script. Empty for other commands.
     std::vector<std::string_view> logged_args;
     // For a command that changes replicated settings, the write that is logged in its place. Empty
     // for other commands.
     std::vector<std::string> settings_write;
+    bool logged_message = false;  // A PUBLISH or SPUBLISH after LogMessages.
 
     std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
     std::vector<std::string_view> LoggedArgs() const {
@@ -43,7 +44,7 @@ class QueuedCommands {
     }
     bool is_write() const {
       return refusal.empty() &&
-             (command->Is(commands::kWrite) || !logged_args.empty() || !settings_write.empty());
+             (command->Is(commands::kWrite) || logged_message || !settings_write.empty());
     }
   };
 
@@ -57,6 +58,8 @@ class QueuedCommands {
   // Assigns each queued command its database before anything runs, starting from `db` and following
   // the queued SELECTs.
   void ResolveDatabases(int db, int databases);
+  // Makes the queued PUBLISH and SPUBLISH commands count as writes.
+  void LogMessages();
   void Clear();
   // Makes EXEC answer the command with `error`, for example because the user has lost the
   // permission to run it.

@@ -44,6 +44,21 @@ std::vector<TransactionStep> StepsOfQueue(const QueuedCommands& queue,
   return steps;
 }
 
+// Redis forbids scripts all commands that change a connection, except SELECT and those of cluster
+// mode, such as READONLY.
+bool ChangesSession(const commands::Command* command) {
+  if (command->Is(commands::kWrite | commands::kReadOnly) || command->Is(Special::kUnwatch))
+    return false;
+  return command->Is(commands::kNoScript) || command->Is(Special::kSelect) ||
+         command->spec->group == commands::Group::kCluster;
+}
+
+bool Contains(const QueuedCommands& queue, commands::Special special) {
+  return std::ranges::any_of(queue.commands(), [special](const QueuedCommands::Queued& queued) {
+    return queued.command->Is(special);
+  });
+}
+
 }  // namespace
 
 Step TransactionRunner::Execute(Batch& batch, Request& request) {
@@ -136,6 +151,11 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
 Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   QueuedCommands& queue = session.multi.queue;
+  if (Contains(queue, commands::Special::kPublish) &&
+      (queue.has_write() || admission_->LogsMessages(batch))) {
+    if (const std::optional<Step> step = admission_->AdmitMessage(batch, request)) return *step;
+    queue.LogMessages();
+  }
   const bool attaches = !queue.has_write() && batch.has_pending_writes();
   // Move a slow transaction to a worker if this thread must not block, or if the transaction is
   // read-only and would otherwise run in the applier and delay it.
@@ -155,8 +175,12 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
 }
 
 Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
-  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
   const Transaction& queued = batch.session().multi;
+  if (Contains(queued.queue, commands::Special::kSubscribe)) {
+    if (const std::optional<Step> step = admission_->AdmitSubscription(batch, request))
+      return *step;
+  }
+  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
   const StripeLock lock(*keyspace_, queued.Stripes(),
                         queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
                         ThreadMayBlock());
@@ -177,15 +201,12 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
 
 Step TransactionRunner::Log(Batch& batch, Request& request) {
   request.transaction = std::make_unique<Transaction>(batch.session().multi.Take());
-  request.transaction->AppendRecord(batch.NextRecord());
+  request.transaction->AppendRecord(batch.NextRecord(request.transaction->Stripes()));
   batch.pass.slow |= request.transaction->slow();
   batch.LeaveToApplier(request, RequestState::kExec);
-  // End the pass if a command such as SELECT may change the session, because later requests must
-  // see that change.
-  const bool changes_session =
-      std::ranges::any_of(request.transaction->queue.commands(), [](const auto& queued) {
-        return !queued.command->Is(commands::kWrite | commands::kReadOnly);
-      });
+  // Later requests must see a change of the session, which happens only in the applier.
+  const bool changes_session = std::ranges::any_of(
+      request.transaction->queue.commands(), ChangesSession, &QueuedCommands::Queued::command);
   return changes_session ? batch.EndPassAfterRequest() : Step::kDone;
 }
 
@@ -199,7 +220,7 @@ void TransactionRunner::LogAgain(Batch& batch, Request& exec) {
     logged[1] = batch.requests.Keep(commands::WithLoggedUser(logged[1], batch.session().user()));
     queue.SetLoggedArgs(i, std::move(logged));
   }
-  exec.transaction->AppendRecord(batch.NextRecord());
+  exec.transaction->AppendRecord(batch.NextRecord(exec.transaction->Stripes()));
 }
 
 void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessContext& access,

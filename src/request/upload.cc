@@ -160,18 +160,19 @@ constexpr uintptr_t kPageBytes = 4096;
 
 }  // namespace
 
-Upload::Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch)
+Upload::Upload(raft::Node& node, MemoryBudget& budget, Batch& batch)
     : node_(node),
       budget_(budget),
-      dispatcher_(dispatcher),
       batch_(batch),
       args_(*batch.large_args),
       repeats_left_(kRepeatsMax) {}
 
-void Upload::Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch) {
-  auto* const upload = new Upload(node, budget, dispatcher, batch);  // Finish deletes it.
+runtime::Future<Status> Upload::Begin(raft::Node& node, MemoryBudget& budget, Batch& batch) {
+  auto* const upload = new Upload(node, budget, batch);  // Finish deletes it.
+  runtime::Future<Status> done = upload->done_;
   upload->mu_.Lock();
   upload->Advance();
+  return done;
 }
 
 void Upload::Drop(raft::Node& node, const std::string& id) {
@@ -294,7 +295,7 @@ void Upload::Finish() {
     DropAll(node_, args_);
     node_.WakeLog();
   }
-  dispatcher_.Resume(batch_);
+  done_.Completion()({});
 }
 
 }  // namespace kiwi::request

@@ -12,7 +12,6 @@
 #include "base/mutex.h"
 #include "commands/core/command.h"
 #include "request/batch.h"
-#include "request/dispatcher.h"
 #include "request/internal_write.h"
 #include "request/maxmemory.h"
 
@@ -62,13 +61,13 @@ struct LargeArgs {
   bool keeps_input = false;
 };
 
-// Sends the large arguments of one request through the log. The Upload owns the batch while it
-// runs. When it is done, it resumes the batch and deletes itself.
+// Sends the large arguments of one request through the log. It uses the parked batch's input and
+// memory reservation, and deletes itself when it is done.
 class Upload {
  public:
-  // Uploads batch.large_args. The batch is resumed once the keyspace holds all pieces, or
+  // Uploads batch.large_args. Completes once the keyspace holds all pieces, or
   // LargeArgs::error is set.
-  static void Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
+  static runtime::Future<Status> Begin(raft::Node& node, MemoryBudget& budget, Batch& batch);
   // Drops an upload whose command will never be logged. Call Node::WakeLog once after a series of
   // calls.
   static void Drop(raft::Node& node, const std::string& id);
@@ -83,7 +82,7 @@ class Upload {
     uint64_t growth = 0;  // The piece's share of the command's memory reservation.
   };
 
-  Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
+  Upload(raft::Node& node, MemoryBudget& budget, Batch& batch);
   // Proposes pieces until enough are in flight. Only one thread at a time proposes, because the
   // pieces must stay in order. Deletes this object after the last reply.
   void Advance() KIWI_RELEASE(mu_);
@@ -98,9 +97,9 @@ class Upload {
 
   raft::Node& node_;
   MemoryBudget& budget_;
-  Dispatcher& dispatcher_;
   Batch& batch_;
   LargeArgs& args_;
+  const runtime::Future<Status> done_;
 
   Mutex mu_;
   size_t argument_ KIWI_GUARDED_BY(mu_) = 0;  // The argument that is being uploaded.

@@ -21,7 +21,6 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
 #include "request/internal_write.h"
@@ -201,10 +200,9 @@ void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
       options.patience.EndedAt(SystemClock().MonotonicNs())) {
     return ctx.reply.Error(status.message());
   }
-  ctx.detached->suspend = [service = ctx.server->search, index, version,
-                           patience = options.patience](auto resume) {
-    service->Await(*index, version, patience, std::move(resume));
-  };
+  ctx.server->search->Await(
+      *index, version, options.patience,
+      std::bind_front(ctx.detached->awaited.emplace().Completion(), Status()));
 }
 
 void FtSearch(Context& ctx) {
@@ -245,12 +243,9 @@ void FtInfo(Context& ctx) {
 // A millisecond of work, which also moves a script that searches off a net loop.
 Cost CostOfSearch(const Command&, Args, const keyspace::Db&) { return {.work = 200'000}; }
 
-constexpr CommandTraits kQueryTraits = {.feature_level = keyspace::kSearchLevel,
-                                        .detached = true,
-                                        .determinism = Determinism::kNever,
-                                        .cost = CostOfSearch};
-constexpr CommandTraits kDefinitionTraits = {
-    .feature_level = keyspace::kSearchLevel, .detached = true, .cost = CostOfSearch};
+constexpr CommandTraits kQueryTraits = {
+    .detached = true, .determinism = Determinism::kNever, .cost = CostOfSearch};
+constexpr CommandTraits kDefinitionTraits = {.detached = true, .cost = CostOfSearch};
 
 constexpr CommandSpec kSearchCommands[] = {
     Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
@@ -281,7 +276,7 @@ constexpr CommandSpec kSearchCommands[] = {
     Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -5,
          kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(1)", "Deletes some documents of a search index."},
-         {.feature_level = keyspace::kSearchLevel, .events = {'g', "del", EventRule::kRemoves}}),
+         {.events = {'g', "del", EventRule::kRemoves}}),
 };
 
 }  // namespace

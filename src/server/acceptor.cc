@@ -307,13 +307,11 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
           "somaxconn."),
       Int("network.tcp-keepalive", &o.keepalive_s, "300", 0, kIntMax, kRedis | kMutable,
           "Seconds between TCP keepalive probes; 0: none."),
-      Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable | kBasic,
+      Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable,
           "Maximum number of connected clients. Further connections get an error and are closed. "
           "Reduced at startup if 'ulimit -n' is too low."),
       Bool("network.protected-mode", &o.protected_mode, kFromField, kRedis | kMutable,
            "While no password is set, accept only clients on this machine."),
-      Bytes("network.read-chunk-bytes", &o.loop.read_chunk_bytes, kFromField, 4096, 64 * kMiB, 0,
-            "Maximum size of one read from a socket."),
   };
 }
 

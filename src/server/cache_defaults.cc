@@ -1,10 +1,12 @@
 #include "server/cache_defaults.h"
 
 #include <algorithm>
+#include <array>
 #include <optional>
 #include <string>
 
 #include "base/memory_usage.h"
+#include "datadir/identity.h"
 #include "datadir/options.h"
 #include "raft/node/node_options.h"
 #include "storage/fs/files.h"
@@ -16,6 +18,18 @@ constexpr uint64_t kProgramBytes = 32 << 20;
 constexpr uint64_t kDataMax = uint64_t{1}
                               << 50;  // Keeps a derived value within its option's range.
 
+// Returns true for `--save "" --appendonly no` on a single node, unless one of Kiwi's own options
+// says that it uses a disk.
+bool DeclinesPersistence(std::span<const config::Value> values, config::IsConfigured configured) {
+  const auto value = [values](std::string_view name) { return values[config::IndexOf(name)]; };
+  return configured("save") && value("save").words.empty() && configured("appendonly") &&
+         value("appendonly").text == "no" && value("raft.port").number == 0 &&
+         std::ranges::none_of(
+             std::array{"raft.fsync", "raft.log-dir", "storage.encryption-key-file",
+                        "storage.encryption-key-command"},
+             configured);
+}
+
 }  // namespace
 
 // The remaining third is for the log, the clients' buffers and the allocator's slack.
@@ -24,9 +38,15 @@ uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint) {
   return usable / 3 * (holds_checkpoint ? 1 : 2);
 }
 
-std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values) {
+std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values,
+                                                        config::IsConfigured configured) {
   const datadir::DataDirOptions disk = config::ReadValues(datadir::DataDirRows, values);
-  if (!disk.cache_mode()) return {};
+  if (!disk.cache_mode()) {
+    // Such a node keeps the other defaults of Redis, so it evicts nothing unless told to.
+    if (DeclinesPersistence(values, configured) && datadir::IsUninitialized(datadir::PlaceOf(disk)))
+      return {{"storage.backend", "memory"}};
+    return {};
+  }
   std::vector<config::DerivedDefault> defaults = {{"maxmemory-policy", "allkeys-lrfu"}};
   const std::optional<uint64_t> limit = memory::CgroupLimitBytes();
   // cgroup v1 shows a huge number if there is no limit.

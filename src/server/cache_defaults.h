@@ -15,6 +15,7 @@ namespace kiwi::server {
 uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint);
 
 // Implements config::FeatureOptions::derive_defaults. Reads the limit of the process's cgroup.
-std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values);
+std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values,
+                                                        config::IsConfigured configured);
 
 }  // namespace kiwi::server

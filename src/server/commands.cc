@@ -19,6 +19,7 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "config/config.h"
+#include "config/table.h"
 #include "keyspace/slot_states.h"
 #include "request/engine.h"
 #include "request/thread_state.h"
@@ -37,8 +38,13 @@ std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
   return std::optional<scheduler::WorkerPool::LongWait>(std::in_place);
 }
 
-// As in Redis, CONFIG GET shows this option only if it is named exactly, and never for a pattern.
-constexpr std::string_view kHidden = "key-load-delay";
+// CONFIG GET shows a test-only option only if it is named exactly, and never for a pattern. Redis
+// treats its hidden options in the same way.
+bool IsTestOnlyOption(std::string_view name) {
+  return std::ranges::any_of(config::Options(), [name](const config::OptionSpec& row) {
+    return row.Has(config::kTestOnly) && row.shown_name() == name;
+  });
+}
 
 void ConfigGet(Context& ctx) {
   std::unordered_set<std::string, StringHash> names;
@@ -53,10 +59,9 @@ void ConfigGet(Context& ctx) {
   auto options = ctx.server->config->List();
   std::erase_if(options, [&](const auto& option) {
     if (names.contains(option.first)) return false;
-    return option.first == kHidden ||
-           std::none_of(patterns.begin(), patterns.end(), [&](std::string_view pattern) {
-             return GlobMatch(pattern, option.first, true);
-           });
+    const bool matches = std::ranges::any_of(
+        patterns, [&](std::string_view pattern) { return GlobMatch(pattern, option.first, true); });
+    return !matches || IsTestOnlyOption(option.first);
   });
   std::ranges::sort(options);
   ctx.reply.Map(options.size());

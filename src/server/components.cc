@@ -26,17 +26,14 @@ membership::Presentation PresentationOf(const ServerOptions& options) {
 }
 
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
-                                                 request::Engine& engine,
-                                                 membership::Services* services,
-                                                 membership::ClientMessaging clients,
+                                                 request::Engine& engine, peers::PeerCalls* calls,
                                                  Clock* clock) {
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
   cluster.transport.tls = options.tls.get();
   cluster.remembered = engine.disk().remembered_membership();
   return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.disk().log(),
-                                               &engine.applier(), &services->health, clients,
-                                               clock);
+                                               &engine.applier(), calls, clock);
 }
 
 }  // namespace
@@ -47,8 +44,9 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       clock(node_clock),
       hooks(std::move(process)),
       engine(std::move(open_engine)),
-      cluster(MakeCluster(options, *engine, &membership, {&pubsub, &invalidations, &peer_calls},
-                          clock)),
+      peer_calls(engine->node().id(), /*acts_as_one=*/!options.cluster_enabled,
+                 &engine->node().runtime()),
+      cluster(MakeCluster(options, *engine, &peer_calls, clock)),
       backups(engine.get(), clock),
       audit(options.audit, clock),
       cluster_users(&users, config, options.users),
@@ -57,13 +55,22 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       stats(commands::CommandTable::Get().id_count()),
       stages(commands::CommandTable::Get().id_count()),
       registry(engine->node().id(), connection::ClientRegistry::RandomFirstId()),
-      peer_calls(engine->node().id(), /*asks=*/!options.cluster_enabled, clock,
-                 [this](raft::NodeId from, std::string_view request) {
-                   return request::AnswerPeer(view, from, request);
-                 }),
-      invalidations(&registry, clock),
+      client_settings(options.debug_access),
+      invalidations(&registry, &peer_calls, clock),
+      pubsub(/*counts_all_nodes=*/!options.cluster_enabled, &peer_calls),
+      monitors(clock),
+      feed(&engine->keyspace(), &client_settings),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
+      breaker(options.breaker),
+      loop_driver(engine.get(), &channel, &backpressure, &breaker, &pubsub, clock),
+      loops(Named(options.acceptor.loop, "kiwi-net"),
+            [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
+      dispatcher(&channel, &breaker, &loops),
+      blocked(&engine->keyspace(), &engine->node().runtime(), &dispatcher),
+      tracking(&invalidations, &blocked),
+      keyspace_events(&engine->keyspace(), &pubsub, &feed, &tracking),
+      pressure(memory::Pressure::ContainerSampler(), clock),
       path({.keyspace = &engine->keyspace(),
             .node = &engine->node(),
             .clock = clock,
@@ -78,21 +85,14 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .gate = &client_gate,
             .breaker = &breaker,
             .dispatcher = &dispatcher,
+            .blocked = &blocked,
             .backpressure = &backpressure,
+            .pressure = &pressure,
             .stats = &stats,
             .cluster_enabled = options.cluster_enabled,
             .on_slow = [this](const auto&... call) { monitoring.slow_calls.Record(call...); },
             .near_memory_limit = [this] { reclaimer.Wake(); },
             .settings_write_of = membership::SettingsWriteOf}),
-      pubsub(/*counts_all_nodes=*/!options.cluster_enabled, clock,
-             [this] { return engine->node().applied_index(); }),
-      tracking(&invalidations, &path.blocked),
-      feed(&engine->keyspace(), &client_settings),
-      keyspace_events(&engine->keyspace(), &pubsub, &feed, &tracking),
-      monitors(clock),
-      breaker(options.breaker),
-      dispatcher(&channel, &breaker, &loops),
-      client_settings(options.debug_access),
       sentinel(options.sentinel.port, options.sentinel.tls_port, options.sentinel.password, &audit,
                [this] { return membership.roster.Describe(); }),
       acceptor(&registry, &backups.fetches, &sentinel, options.tls.get(), clock,
@@ -108,9 +108,6 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                 .loops = &loops,
                 .stats = &stats,
                 .stages = &stages}),
-      loop_driver(engine.get(), &channel, &backpressure, &breaker, &pubsub, clock),
-      loops(Named(options.acceptor.loop, "kiwi-net"),
-            [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
       autoscaler(options.autoscaler, {.loops = &loops,
                                       .workers = &workers,
                                       .channel = &channel,
@@ -149,14 +146,16 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   .workers = &workers},
                  &path.recorder, datadir::PlaceOf(options.engine).log_path,
                  [this](metrics::Report& out) { AddStats(out); }),
-      apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
-      search(&engine->keyspace(), &path.access, engine->disk().path()),
+      apply_dispatcher(&engine->node(), &loops, &channel),
+      search(&engine->keyspace(), &path.access, &engine->node().runtime(), engine->disk().path()),
       debug(local_node()),
       reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
+      access_reporter(&engine->keyspace(), &path.reads, &path.memory.evictor(), &peer_calls),
       defragmenter(engine.get(), &channel, clock),
+      pressure_control(&pressure, engine.get(), &path.memory, &defragmenter, &peer_calls),
       client_evictor(&registry, &client_settings, &path.memory, &stats),
       cron(this) {
   view = {.clock = clock,
@@ -183,12 +182,13 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .keyspace = &path.access,
           .pubsub = &pubsub,
           .describe_cluster = [this] { return membership.roster.Describe(); },
-          .is_loading = [this] { return client_gate.loading(); },
+          .is_loading =
+              [this] {
+                return client_gate.loading() ||
+                       !(client_gate.open() || client_gate.needs_operator());
+              },
           .before_deferred_reply = [this] { debug.BeforeDeferredReply(); }};
-  if (cluster) {
-    pubsub.SetWire(&cluster->router());
-    invalidations.SetWire(&cluster->router());
-  }
+  request::ServePeers(view);
   pubsub.SetFeed(&feed);
   pubsub.channels().FollowSlots(&engine->keyspace().slots());
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
@@ -215,8 +215,8 @@ membership::LocalNode Components::local_node() {
   return {.engine = engine.get(),
           .cluster = cluster.get(),
           .gate = &client_gate,
-          .dispatcher = &dispatcher,
-          .clock = clock};
+          .clock = clock,
+          .configured_users = &cluster_users};
 }
 
 }  // namespace kiwi::server

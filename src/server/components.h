@@ -27,8 +27,11 @@
 #include "request/admission.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
+#include "request/loop_driver.h"
+#include "request/memory/access_reporter.h"
 #include "request/memory/client_evictor.h"
 #include "request/memory/defragmenter.h"
+#include "request/memory/pressure_control.h"
 #include "request/memory/reclaimer.h"
 #include "request/request_path.h"
 #include "request/stats.h"
@@ -38,7 +41,6 @@
 #include "server/cron.h"
 #include "server/debug.h"
 #include "server/faults.h"
-#include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
 
@@ -63,8 +65,9 @@ struct ProcessHooks {
 // Pass this struct only to code that needs all components: the options, the statistics, and
 // commands such as DEBUG and SHUTDOWN. Every other class gets just its own collaborators.
 //
-// The members are constructed from top to bottom. A constructor may store a pointer to a later
-// member but must not use it. All threads must have stopped before the struct is destroyed.
+// The members are constructed from top to bottom, and each gets only earlier ones. A callback that
+// reaches a later member runs only after Server::Start. All threads must have stopped before the
+// struct is destroyed.
 struct Components {
   // `config`, the clock and `process.faults` must outlive the struct.
   Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
@@ -79,6 +82,7 @@ struct Components {
   const ProcessHooks hooks;
   commands::ServerView view;  // Fully set before Server::Start, and constant afterwards.
   const std::unique_ptr<request::Engine> engine;
+  peers::PeerCalls peer_calls;
   const std::unique_ptr<membership::Cluster> cluster;  // Null without a raft.port.
   request::ClientGate client_gate;
   backup::Backups backups;
@@ -94,36 +98,39 @@ struct Components {
   request::Stats stats;
   request::StageStats stages;
   connection::ClientRegistry registry;
-  peers::PeerCalls peer_calls;
+  connection::ClientSettings client_settings;
   pubsub::Invalidations invalidations;
+  pubsub::Pubsub pubsub;
+  pubsub::Monitors monitors;
+  replicas::ReplicationFeed feed;
   scheduler::PriorityChannel channel;
   scheduler::WorkerPool workers;
-  request::RequestPath path;
-  pubsub::Pubsub pubsub;
-  pubsub::Tracking tracking;
-  replicas::ReplicationFeed feed;
-  pubsub::KeyspaceEvents keyspace_events;
-  pubsub::Monitors monitors;
   request::Backpressure backpressure;
   request::Breaker breaker;
+  request::LoopDriver loop_driver;
+  net::LoopPool loops;
   request::Dispatcher dispatcher;
-  connection::ClientSettings client_settings;
+  request::BlockedClients blocked;
+  pubsub::Tracking tracking;
+  pubsub::KeyspaceEvents keyspace_events;
+  memory::Pressure pressure;
+  request::RequestPath path;
   sentinel::SentinelService sentinel;
   Acceptor acceptor;
-  LoopDriver loop_driver;
-  net::LoopPool loops;
   PoolAutoscaler autoscaler;
   replicas::DataFileMaker data_files;
   membership::Services membership;
   recovery::JobService recovery_job;
   monitoring::OtlpExporter span_exporter;
   monitoring::Services monitoring;
-  ApplyDispatcher apply_dispatcher;
+  request::ApplyDispatcher apply_dispatcher;
 
   search::Service search;
   DebugPauses debug;
   memory::Reclaimer reclaimer;
+  memory::AccessReporter access_reporter;
   memory::Defragmenter defragmenter;
+  memory::PressureControl pressure_control;
   memory::ClientEvictor client_evictor;
   Cron cron;
   ServerConditions conditions{this};

@@ -31,6 +31,9 @@ constexpr health::Kind kThreadsStalled = {
 constexpr health::Kind kMaxmemory = {
     "maxmemory", Severity::kDegraded, kNoEffect,
     "delete keys, raise maxmemory, or choose a maxmemory-policy that evicts"};
+constexpr health::Kind kMemoryPressure = {
+    "memory-pressure", Severity::kDegraded, kNoEffect,
+    "raise the container's limit, or lower maxmemory; INFO memory shows what takes the memory"};
 constexpr health::Kind kPaused = {"paused", Severity::kDegraded, kNoEffect,
                                   "wait for the timeout, or run CLIENT UNPAUSE"};
 constexpr health::Kind kReadOnly = {"read-only", Severity::kDegraded, kNoEffect,
@@ -117,9 +120,13 @@ std::string DescribeExpiry(const tls::Store& store, int64_t now_s) {
 
 }  // namespace
 
+ServerConditions::ServerConditions(Components* parts)
+    : parts_(*parts),
+      thread_("kiwi-measure", &parts->engine->node().runtime(), runtime::Phase::kAfterDrain) {}
+
 Status ServerConditions::Start() {
   Measure();
-  return thread_.Start("kiwi-measure", /*period_ms=*/1000, [this] { Measure(); });
+  return thread_.Start(1s, [this] { Measure(); });
 }
 
 void ServerConditions::Measure() {
@@ -141,6 +148,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kThreadsStalled, If(out.found().Find(health::kUnready) == nullptr, stalled),
             {.after_ms = 500});
   out.Check(kMaxmemory, DescribeMemory());
+  out.Check(kMemoryPressure, parts_.pressure.Describe());
   const bool pauses_all = parts_.dispatcher.pause_mode() == request::PauseMode::kAll;
   out.Check(
       kPaused,

@@ -8,8 +8,8 @@
 
 #include "base/health/conditions.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 
 namespace kiwi::server {
 
@@ -18,11 +18,10 @@ struct Components;
 class ServerConditions {
  public:
   // `parts` must outlive every call.
-  explicit ServerConditions(Components* parts) : parts_(*parts) {}
+  explicit ServerConditions(Components* parts);
 
-  // Starts and stops the thread that takes the measurements which may block, or are costly.
+  // Starts the thread that takes the measurements which may block, or are costly.
   Status Start();
-  void Stop() { thread_.Stop(); }
   // Adds the rows. Never blocks. One thread at a time may call this.
   void Check(health::ConditionList& out) KIWI_EXCLUDES(mu_);
 
@@ -37,7 +36,7 @@ class ServerConditions {
   std::atomic<int64_t> eviction_fails_until_ns_{0};  // Monotonic.
   Mutex mu_;
   std::string low_disk_ KIWI_GUARDED_BY(mu_);
-  ServiceThread thread_;
+  runtime::Service thread_;
 };
 
 }  // namespace kiwi::server

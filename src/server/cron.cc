@@ -39,7 +39,6 @@ void Cron::Tick() {
   if (!parts_.path.admission.ServesAll())
     parts_.path.blocked.ResumeIf(
         [this](const request::Batch& b) { return !parts_.path.admission.Serves(b); });
-  parts_.path.slot_waits.EndOverdue();
   parts_.search.Tick();
   if (parts_.engine->CheckLossMark()) loss_mark_task_.Schedule();
   if (parts_.engine->node().poison().TakeRetry()) parts_.hooks.request_restart();
@@ -51,6 +50,8 @@ void Cron::Tick() {
   parts_.feed.Maintain(now_ms);
   if (!parts_.dispatcher.draining()) LogWallClock();
   if (!housekeeping_paused_) Housekeeping(now_ms);
+  parts_.defragmenter.Tick(kCronMs * kNsPerMs, /*urgent=*/parts_.pressure.high());
+  parts_.pressure_control.Tick();
 }
 
 void Cron::Housekeeping(int64_t now_ms) {
@@ -62,7 +63,7 @@ void Cron::Housekeeping(int64_t now_ms) {
   parts_.tracking.Maintain();
   parts_.client_evictor.RunCycle();
   parts_.reclaimer.Tick();
-  parts_.defragmenter.Tick(kCronMs * 1'000'000);
+  parts_.access_reporter.Tick();
 }
 
 void Cron::LogWallClock() {

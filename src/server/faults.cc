@@ -242,14 +242,14 @@ config::Rows FaultRows(FaultOptions& o) {
   return {
       Bool("fault.enabled", &o.enabled, "no", 0,
            "Accept FAULT commands. Never enable this in production."),
-      Enum("fault.file-layer", &o.file_layer, "auto", "auto|yes|no", 0,
+      Enum("fault.file-layer", &o.file_layer, "auto", "auto|yes|no", kTestOnly,
            "Let the storage backends use a file layer that can inject faults. When the process is "
            "killed, unsynced data are then lost, as in a power cut. auto: if fault.enabled is yes. "
            "yes needs fault.enabled, too."),
-      Text("fault.boot-id", &o.boot_id, "", 0,
+      Text("fault.boot-id", &o.boot_id, "", kTestOnly,
            "Replaces the machine's boot id, to simulate a reboot in tests. Needs fault.enabled. "
            "Empty: the real boot id."),
-      Bool("fault.poison", &o.poison, "no", 0,
+      Bool("fault.poison", &o.poison, "no", kTestOnly,
            "Hang or crash while applying a write that has the argument poison:hang, poison:spin, "
            "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc, "
            "poison:leak or poison:kill. The search indexer does the same at a key such as "

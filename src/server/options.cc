@@ -13,6 +13,7 @@
 
 #include "backup/rdb_saver.h"
 #include "base/host.h"
+#include "base/memory_usage.h"
 #include "cluster/shards/sharding.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/watch.h"
@@ -224,7 +225,7 @@ void ApplyDispatchOptions(const request::DispatchOptions& options, Components* p
   for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
     parts->channel.SetCapacity(static_cast<scheduler::Priority>(level), channel.capacity[level]);
   parts->workers.SetReserve(options.reserve_worker);
-  parts->dispatcher.SetInlineExecution(options.inline_execution);
+  parts->workers.SetSubstitutesMax(options.substitutes_max);
   parts->path.admission.RefuseWrites(request::Admission::kReadOnly, options.read_only);
 }
 
@@ -235,6 +236,8 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.member = config.Read(membership::MemberRows);
   options.audit = config.Read(acl::AuditRows);
   options.acceptor = config.Read(AcceptorRows);
+  // A write is held several times: as input, in the log, and in the queues to the peers.
+  options.acceptor.loop.held_input_bytes_max = memory::LimitBytes() / 32;
   options.ports = PortsOf(config);
   options.sentinel = config.Read(sentinel::SentinelRows);
   options.channel = config.Read(request::DispatchRows).channel;
@@ -386,7 +389,7 @@ void BindSettings(Config* config, Server* server) {
   config->Follow(pubsub::TrackingRows, [parts](size_t keys) { parts->tracking.SetMaxKeys(keys); });
   config->Follow(raft::NodeRows, [parts](const raft::NodeOptions& o) {
     parts->engine->node().checkpoints().SetPolicy(o.checkpoints);
-    parts->engine->node().SetReadMode(o.read_mode);
+    parts->engine->node().SetReadOptions(o);
   });
   config->Follow(replicas::FeedRows, [parts](const replicas::FeedOptions& o) {
     parts->feed.SetBacklog(o.backlog_bytes, o.backlog_ttl_s);
@@ -398,7 +401,7 @@ void BindSettings(Config* config, Server* server) {
   config->Follow(request::DispatchRows, [parts](const auto& o) { ApplyDispatchOptions(o, parts); });
   config->Follow(backup::SaveRows, [parts](const auto& o) { parts->backups.saver.SetOptions(o); });
   config->Follow(lua::WatchRows, lua::ScriptWatch::SetThresholdMs);
-  monitoring::FollowOptions(config, &parts->monitoring, &parts->stats, &parts->stages,
+  monitoring::FollowOptions(config, &parts->monitoring, &parts->stats,
                             parts->options.cluster_enabled);
   parts->cluster_config.Bind();
 }

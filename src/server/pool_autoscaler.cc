@@ -107,10 +107,13 @@ void AddChannelStats(const scheduler::PriorityChannel& channel, const metrics::R
 }  // namespace
 
 PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options, const Sources& sources)
-    : sources_(sources), options_(options), scaler_(options.scaler) {}
+    : sources_(sources),
+      options_(options),
+      scaler_(options.scaler),
+      thread_("kiwi-scaler", &sources.node->runtime(), runtime::Phase::kBeforeDrain) {}
 
 Status PoolAutoscaler::Start() {
-  return thread_.StartLoop("kiwi-scaler", [this] { Run(); });
+  return thread_.StartLoop([this] { Run(); });
 }
 
 void PoolAutoscaler::SetOptions(const AutoscalerOptions& options) {
@@ -176,11 +179,14 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
 }
 
 void PoolAutoscaler::Run() {
-  while (thread_.Sleep(std::chrono::milliseconds(options().scaler.interval_ms))) {
+  // An idle server is observed half as often, which still lets a pool grow within 100 ms.
+  for (bool idle = false; thread_.Sleep(options().scaler.interval_ms * (idle ? 2ms : 1ms));) {
     scheduler::ScalerDecision decision;
     {
       MutexLock lock(mu_);
+      const uint64_t commands_before = seen_.commands_done;
       seen_ = Observe();
+      idle = seen_.commands_done == commands_before && sources_.dispatcher->under_way() == 0;
       decided_ = decision = Decide();
     }
     Resize(decision);
@@ -205,17 +211,16 @@ scheduler::Observation PoolAutoscaler::Observe() {
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
-  // With inline execution, count only the tasks that need a worker, because the net loops run the
-  // others.
-  o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
-                                                             : sources_.channel->total_depth();
+  // Count only the tasks that need a worker, because the net loops run the others.
+  o.storage_queued = sources_.channel->worker_only_depth();
   // Detect a stall, in which tasks are queued but none finishes, because the disk hangs or all
   // workers are running long commands. The duration of the stall then counts as the response time.
   const uint64_t tasks_run = sources_.workers->tasks_run();
   if (o.storage_queued == 0 || tasks_run != tasks_run_) stuck_since_ms_ = o.now_ms;
   tasks_run_ = tasks_run;
-  o.response_us = std::max({response_us, sources_.node->log_writer().sync_age_ns() / 1000,
-                            (o.now_ms - stuck_since_ms_) * 1000});
+  o.storage_stalled_ms = o.now_ms - stuck_since_ms_;
+  o.response_us = std::max(
+      {response_us, sources_.node->log_writer().sync_age_ns() / 1000, o.storage_stalled_ms * 1000});
   o.backpressure_events = sources_.backpressure->full.events();
   o.commands_done = sources_.stats->SinceStart(request::Counter::kCommandsProcessed);
   return o;
@@ -273,19 +278,14 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           3600000, kMutable,
           "Shrink a pool after its load was low for this many milliseconds. Also the time between "
           "two shrinks."),
-      Int("runtime.scaling.evaluate-after-ms", &o.scaler.network.evaluate_after_ms, kFromField, 50,
-          60000, kMutable,
-          "Milliseconds to wait after growing a pool before evaluating the effect on throughput."),
       Int("runtime.scaling.min-gain-percent", Via<ToGain>(&o.scaler.network.min_gain), "25", 0,
-          1000, kMutable,
+          1000, kMutable | kTestOnly,
           "Revert a growth unless each new thread adds this percentage of an old thread's "
           "throughput, or the load falls considerably."),
       Int("runtime.scaling.cooldown-ms", &o.scaler.network.cooldown_ms, kFromField, 0, 3600000,
-          kMutable,
+          kMutable | kTestOnly,
           "Milliseconds that a pool does not grow after a failed growth. Doubles with each further "
           "failure."),
-      Int("runtime.scaling.cooldown-max-ms", &o.scaler.network.cooldown_max_ms, kFromField, 0,
-          36000000, kMutable, "Upper limit of the cooldown as it doubles, in milliseconds."),
       Int("runtime.scaling.network-increment", &o.scaler.network.grow_by, kFromField, 1, 64,
           kMutable, "Number of event loops added at a time."),
       Int("runtime.scaling.network-decrement", &o.scaler.network.shrink_by, kFromField, 1, 64,
@@ -324,9 +324,9 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           "Grow the storage workers when their response time exceeds this many microseconds. They "
           "then grow before the event loops."),
       Int("runtime.scaling.storage-response-low-us", &o.scaler.response_low_us, kFromField, 0,
-          kIntMax, kMutable,
-          "Shrink the storage workers only if their response time is below this many microseconds.")
-          .Below("runtime.scaling.storage-response-high-us"),
+          kIntMax, kMutable | kTestOnly,
+          "Shrink the storage workers only if their response time is below this many microseconds, "
+          "and below half of storage-response-high-us."),
       Int("runtime.scaling.backpressure-rate-max", &o.scaler.backpressure_rate_max, kFromField, 1,
           kIntMax, kMutable,
           "Do not grow the event loops while there are more backpressure events per second than "
@@ -344,13 +344,13 @@ AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
   // Running more loops than cores gains nothing, so cap the maximum at the core count, but never
   // below the configured minimum.
   network.max = std::max(network.min, std::min(network.max, net::AvailableCores()));
-  network.cooldown_max_ms = std::max(network.cooldown_ms, network.cooldown_max_ms);
+  // Operators set only the upper threshold, so the lower one must give way to it.
+  options.scaler.response_low_us =
+      std::min(options.scaler.response_low_us, options.scaler.response_high_us / 2);
   storage.grow_sustain_ms = network.grow_sustain_ms;
   storage.shrink_sustain_ms = network.shrink_sustain_ms;
-  storage.evaluate_after_ms = network.evaluate_after_ms;
   storage.min_gain = network.min_gain;
   storage.cooldown_ms = network.cooldown_ms;
-  storage.cooldown_max_ms = network.cooldown_max_ms;
   return options;
 }
 

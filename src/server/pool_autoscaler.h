@@ -9,10 +9,10 @@
 #include "base/clock.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/scheduler/scaler.h"
 #include "base/scheduler/worker_pool.h"
-#include "base/thread.h"
 #include "config/option.h"
 #include "net/loop_pool.h"
 #include "request/dispatcher.h"
@@ -45,7 +45,7 @@ class PoolAutoscaler {
     const request::Stats* stats = nullptr;
     const request::Backpressure* backpressure = nullptr;
     const request::Dispatcher* dispatcher = nullptr;
-    const raft::Node* node = nullptr;
+    raft::Node* node = nullptr;
     Clock* clock = nullptr;
   };
 
@@ -53,7 +53,6 @@ class PoolAutoscaler {
 
   // Starts the autoscaler's thread. The pools must be running, at their minimum size or above.
   Status Start();
-  void Stop() { thread_.Stop(); }
   // Replaces the options. New minimum and maximum pool sizes take effect at once.
   void SetOptions(const AutoscalerOptions& options);
   AutoscalerOptions options() const;
@@ -80,7 +79,7 @@ class PoolAutoscaler {
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;
   // The last time at which a task finished or the queue was empty.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  ServiceThread thread_;  // Declared last, because the thread uses the other fields.
+  runtime::Service thread_;  // Declared last, because the thread uses the other fields.
 };
 
 }  // namespace kiwi::server

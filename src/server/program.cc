@@ -10,6 +10,7 @@
 #include <chrono>
 #include <csignal>
 #include <cstdio>
+#include <exception>
 #include <functional>
 #include <set>
 #include <span>
@@ -18,13 +19,15 @@
 #include <utility>
 #include <vector>
 
+#include "backup/adoption.h"
 #include "backup/backup.h"
 #include "backup/rdb_saver.h"
 #include "base/build.h"
+#include "base/check.h"
 #include "base/fault/poison.h"
 #include "base/log.h"
 #include "base/process.h"
-#include "base/thread.h"
+#include "base/runtime/service.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "config/command_line.h"
@@ -60,7 +63,7 @@ class ExitDeadline {
   // Only the first call counts.
   void Begin(int64_t ms) {
     if (begun_.exchange(true)) return;
-    const Status started = thread_.StartLoop("kiwi-exit", [this, ms] { Run(ms); });
+    const Status started = thread_.StartLoop([this, ms] { Run(ms); });
     if (!started.ok()) {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
@@ -80,7 +83,7 @@ class ExitDeadline {
 
   std::atomic<bool> begun_{false};
   std::atomic<int> exit_code_{1};
-  ServiceThread thread_;  // Declared last, because the thread uses exit_code_.
+  runtime::Service thread_{"kiwi-exit"};  // Declared last, because the thread uses exit_code_.
 };
 
 // Returns true if a signal that stops the server is waiting for WaitForEnd. Any thread may call it.
@@ -91,8 +94,8 @@ bool StopSignalPending() {
 }
 
 // Calls `act` on `thread` while a stop signal is pending, for steps that keep the main thread busy.
-Status OnStopSignal(ServiceThread* thread, std::function<void()> act) {
-  return thread->Start("kiwi-signals", /*period_ms=*/100, [act = std::move(act)] {
+Status OnStopSignal(runtime::Service* thread, std::function<void()> act) {
+  return thread->Start(100ms, [act = std::move(act)] {
     if (StopSignalPending()) act();
   });
 }
@@ -100,18 +103,20 @@ Status OnStopSignal(ServiceThread* thread, std::function<void()> act) {
 // Starts the server. A sole voter may spend long in one record of its replay, so a stop signal
 // calls `begin_shutdown` meanwhile.
 Status StartServer(Server& server, const std::function<void()>& begin_shutdown) {
-  ServiceThread watch;
+  runtime::Service watch("kiwi-signals");
   KIWI_RETURN_IF_ERROR(OnStopSignal(&watch, begin_shutdown));
   return server.Start();
 }
 
-// Restores a backup if the command line names one, and loads the data. A stop signal meanwhile ends
-// the process at once. That is safe, because the node has served nobody yet, and every step is
-// written to survive a crash. An orderly stop would only have to free the half-loaded data.
+// Restores a backup or adopts the data of Redis if asked to, and loads the data. A stop signal
+// meanwhile ends the process at once. That is safe, because the node has served nobody yet, and
+// every step is written to survive a crash. An orderly stop would only have to free the half-loaded
+// data.
 Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& line,
+                                                    const std::optional<backup::Adoption>& adoption,
                                                     const ServerOptions& options, Clock* clock) {
   std::atomic<bool> restoring{!line.restore_from.empty()};
-  ServiceThread watch;
+  runtime::Service watch("kiwi-signals");
   KIWI_RETURN_IF_ERROR(OnStopSignal(&watch, [&restoring] {
     const bool unfinished = restoring;
     KIWI_LOG(kInfo, "stopped {}",
@@ -127,6 +132,7 @@ Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& l
                            options.peers.sets_users ? &options.users : nullptr, clock));
     restoring = false;
   }
+  if (adoption) KIWI_RETURN_IF_ERROR(backup::StageAdoption(*adoption, options.engine, clock));
   return request::Engine::Open(options.engine, clock);
 }
 
@@ -188,10 +194,10 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   return membership::NextStart{options.peers, options.engine.keys};
 }
 
-// On the first start, warns about each Redis RDB or AOF file that it finds, because Kiwi does not
-// load them. Looks in the data directory and in the working directory, where Redis keeps them by
+// On the first start, warns about each Redis RDB or AOF file that it finds besides `adopted`.
+// Looks in the data directory and in the working directory, where Redis keeps them by
 // default.
-void WarnOfRedisFiles(const config::Config& config) {
+void WarnOfRedisFiles(const config::Config& config, const std::string& adopted) {
   const std::string dir = *config.Find("dir");
   if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
   const std::set<std::string> names = {*config.Find("dbfilename"), *config.Find("appenddirname"),
@@ -206,6 +212,7 @@ void WarnOfRedisFiles(const config::Config& config) {
     }
   }
   for (const std::string& path : found) {
+    if (adopted == path || adopted.starts_with(path + "/")) continue;
     if (backup::ClusterOfRdbFile(path)) {
       KIWI_LOG(kWarn,
                "starting with an empty data directory, and ignoring an RDB file that Kiwi has "
@@ -294,11 +301,15 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
            BuildId(), getpid(), config.file());
   for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{}", warning);
 
-  if (line.restore_from.empty()) WarnOfRedisFiles(config);
   Result<ServerOptions> checked = CheckedServerOptions(config);
   errors.Add(checked.status());
   if (!checked.ok()) return Fail(FindAllErrors(&config, errors));
   ServerOptions& options = *checked;
+  std::optional<backup::Adoption> adoption;
+  if (line.restore_from.empty()) {
+    adoption = backup::FindAdoption(config, options.engine);
+    WarnOfRedisFiles(config, adoption ? adoption->path : "");
+  }
   if (options.engine.cache_mode()) LogCacheMode(config);
   commands::Renames::SetLocal(options.renames);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
@@ -323,7 +334,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { Restart(restart_args); };
-  Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, options, &clock);
+  Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, adoption, options, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (fault_options.poison) fault::EnablePoison();
@@ -395,6 +406,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 }  // namespace
 
 int Main(std::span<char*> argv) {
+  std::set_terminate(ReportUncaughtException);
   InstallTables();
   // After a restart through /proc/self/exe, top and pgrep would call the process "exe".
   pthread_setname_np(pthread_self(), "kiwi-server");

@@ -2,10 +2,10 @@
 
 #include <algorithm>
 #include <chrono>
-#include <thread>
 #include <utility>
 
 #include "base/log.h"
+#include "base/runtime/runtime.h"
 #include "cluster/shards/node/bus.h"
 #include "cluster/shards/sharding.h"
 #include "net/listener.h"
@@ -29,9 +29,7 @@ bool HasOtherVoters(Components& parts) {
 Status MeetPeers(Components& parts) {
   parts.recovery_job.Load();
   parts.membership.identity.Start();
-  if (!parts.cluster) return {};
-  KIWI_RETURN_IF_ERROR(parts.peer_calls.Start(&parts.cluster->router()));
-  return parts.cluster->Start();
+  return parts.cluster ? parts.cluster->Start() : Status();
 }
 
 // Returns false while clients should wait in the listen backlog instead of getting errors. That is
@@ -53,7 +51,7 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
   while (parts.registry.count() != 0 && parts.clock->MonotonicNs() < deadline_ns) {
     const uint64_t received = parts.stats.SinceStart(request::Counter::kInputBytes);
-    std::this_thread::sleep_for(kQuietPeriod);
+    runtime::Pause(kQuietPeriod);
     if (parts.stats.SinceStart(request::Counter::kInputBytes) == received) break;
   }
   // Step down again, because the balancer may have made this node the leader meanwhile.
@@ -88,7 +86,6 @@ Server::~Server() {
 
 void Server::FollowUsers() {
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
-    parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
     // The ACL user has changed, so close those of its connections whose login has not been
     // confirmed against the cluster's current ACL users. The check cannot wait for their next
@@ -130,10 +127,14 @@ Status Server::StartComponents() {
   parts_.started_ns = parts_.clock->MonotonicNs();
   parts_.engine->keyspace().SetChangeListener(&parts_.keyspace_events);
   parts_.engine->node().SetScheduler([this](bool fast) { parts_.apply_dispatcher.Schedule(fast); });
+  parts_.engine->node().SetListenerCheck([this] {
+    return !parts_.blocked.empty() || parts_.pubsub.channels().any() || parts_.tracking.any();
+  });
   parts_.channel.SetLoopWaker([this] { parts_.loops.WakeOne(); });
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
+  if (parts_.cluster) parts_.cluster->transport().SetDataLoop(&first);
   // Bind the ports first, so that a port conflict is reported before the log is replayed. Clients
   // are not accepted until the loops start.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(&first, parts_.options.acceptor.listener,
@@ -156,6 +157,7 @@ Status Server::StartComponents() {
   // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   raft::Node& node = parts_.engine->node();
+  KIWI_RETURN_IF_ERROR(node.runtime().StartTimers());
   if (parts_.cluster) node.driver().Hold();
   KIWI_RETURN_IF_ERROR(node.Open());
   // A sole voter meets its peers before it leads, and every other node after its replay.
@@ -194,6 +196,7 @@ Status Server::StartComponents() {
 // The components that act on the data still wait for the replay.
 Result<bool> Server::ReplayWhileServing() {
   parts_.membership.health.SetReplayingAlone(true);
+  parts_.backups.saver.ReadSaveTime();
   KIWI_RETURN_IF_ERROR(ServeClients());
   while (!parts_.hooks.stop_requested()) {
     Result<bool> replayed = parts_.engine->node().ServeAlone(kStopPollMs);
@@ -215,6 +218,7 @@ Status Server::ServeClients() {
 void Server::StepDown() {
   if (stop_deadline_ns_) return;
   parts_.membership.health.NoteShutdown();
+  (void)parts_.engine->node().StopLeasing();
   const int64_t clients_ms = std::max<int64_t>(0, shutdown_timeout_ms_ - kClosingMs);
   stop_deadline_ns_ = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
@@ -226,31 +230,19 @@ void Server::Stop() {
   const int64_t deadline_ns = stop_deadline_ns_.value_or(0);
   AwaitQuiet(parts_, deadline_ns);
   parts_.dispatcher.Drain();
-  if (parts_.cluster) parts_.cluster->Interrupt();
-  if (sharding_) sharding_->Stop();
-  parts_.engine->snapshots().CancelStaging();
-  parts_.monitoring.metrics.Stop();
-  parts_.autoscaler.Stop();
-  parts_.backups.key_watch.Stop();
-  parts_.backups.saver.Interrupt();
   parts_.acceptor.Close();
-  parts_.peer_calls.Stop();
-  parts_.path.replica_waits.Stop();
-  parts_.path.slot_waits.Stop();
-  parts_.path.blocked.Stop();
-  parts_.search.Stop();
-  if (sharded_search_) sharded_search_->Stop();
-  while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  parts_.membership.health.Stop();
-  parts_.conditions.Stop();
-  parts_.recovery_job.Stop();
+  runtime::Runtime& runtime = parts_.engine->node().runtime();
+  runtime.Stop(runtime::Phase::kBeforeDrain);
+  runtime::System().After((deadline_ns - parts_.clock->MonotonicNs()) * 1ns).Poll([this] {
+    return parts_.dispatcher.under_way() == 0;
+  });
+  runtime.Stop(runtime::Phase::kAfterDrain);
+  if (const int64_t ns = parts_.engine->node().StopLeasing() - parts_.clock->MonotonicNs(); ns > 0)
+    runtime::Pause(ns * 1ns);
   if (parts_.cluster) parts_.cluster->Stop();
   // Closing the Raft node fails all remaining requests, which would otherwise never be answered.
   parts_.engine->node().Close();
-  parts_.engine->StopScrubber();
-  parts_.backups.saver.Stop();
+  runtime.Stop(runtime::Phase::kAfterClose);
   parts_.workers.Stop();
   parts_.loops.Stop();
   parts_.audit.Close();

@@ -97,7 +97,7 @@ Status Service::Detach() {
 // that waits for a hung disk uses nearly none.
 Status Service::AnnounceStarting() {
   if (notify_socket_.empty()) return {};
-  return starting_.StartLoop("kiwi-starting", [this] {
+  return starting_.StartLoop([this] {
     constexpr std::clock_t kBusy = CLOCKS_PER_SEC / 50;
     for (std::clock_t before = std::clock(); starting_.Sleep(std::chrono::seconds(1));) {
       const std::clock_t now = std::clock();
@@ -218,7 +218,7 @@ config::Rows ServiceRows(ServiceOptions& o) {
       Enum("log.format", &o.log_format, "text", "text|json", kMutable,
            "Format of log lines. json: one object per line, with time, level, module, event and "
            "fields."),
-      Text("log.logfile", &o.log_file, "", kRedis | kBasic | kPath,
+      Text("log.logfile", &o.log_file, "", kRedis | kPath,
            "Log file, to which lines are appended; empty: standard error."),
   };
 }

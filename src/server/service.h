@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "base/log.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "config/config.h"
 
 namespace kiwi::server {
@@ -67,7 +67,8 @@ class Service {
   std::string notify_socket_;  // Empty unless systemd supervises the server.
   std::string pid_file_;       // Empty until the file is written.
   int parent_pipe_ = -1;
-  ServiceThread starting_;  // Declared last, because the thread uses notify_socket_.
+  runtime::Service starting_{
+      "kiwi-starting"};  // Declared last, because the thread uses notify_socket_.
 };
 
 // Reads all of standard input and returns it. Also replaces the descriptor with an in-memory copy,

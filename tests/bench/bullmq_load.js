@@ -1,12 +1,15 @@
 // Passes jobs through a BullMQ queue. It takes arguments and prints figures as workload_load.cc does.
 // `connections` jobs are under way at a time. A wait lasts from adding a job to its completion.
+// Each `port` gets a worker, and the first also gets the producers. `wait_replicas` applies only to the producers.
 'use strict';
 
 const { randomBytes } = require('crypto');
 const { Queue, Worker } = require('bullmq');
 const Redis = require('ioredis');
 
-const options = Object.fromEntries(process.argv.slice(2).map((argument) => argument.split('=')));
+const pairs = process.argv.slice(2).map((argument) => argument.split('='));
+const options = Object.fromEntries(pairs);
+const ports = pairs.filter(([name]) => name === 'port').map(([, port]) => Number(port));
 
 function fail(error) {
   console.error(`load client: ${error}`);
@@ -22,13 +25,24 @@ function print(waits, seconds) {
 }
 
 async function main() {
-  const connect = () => new Redis(Number(options.port), '127.0.0.1', { maxRetriesPerRequest: null }).on('error', fail);
+  const connect = (port) => new Redis(port, '127.0.0.1', { maxRetriesPerRequest: null }).on('error', fail);
   const concurrency = Number(options.connections);
   const waiting = new Map();
-  const queue = new Queue('jobs', { connection: connect() }).on('error', fail);
-  const worker = new Worker('jobs', async () => {}, { connection: connect(), concurrency }).on('error', fail);
-  worker.on('completed', (job) => waiting.get(job.id)());
-  await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
+  const producer = connect(ports[0]);
+  const queue = new Queue('jobs', { connection: producer }).on('error', fail);
+  const share = Math.ceil(concurrency / ports.length);
+  const workers = ports.map((port) =>
+    new Worker('jobs', async () => {}, { connection: connect(port), concurrency: share })
+      .on('error', fail)
+      .on('completed', (job) => waiting.get(job.id)()));
+  await Promise.all([queue, ...workers].map((each) => each.waitUntilReady()));
+
+  // WAIT blocks the connection of all producers, so those of one turn of the event loop share a WAIT.
+  let nextWait = null;
+  const replicated = () => nextWait ??= new Promise(setImmediate).then(() => {
+    nextWait = null;
+    return producer.wait(options.wait_replicas, 0);
+  });
 
   const begin = performance.now();
   const waitsBySecond = [];
@@ -40,6 +54,7 @@ async function main() {
       const completed = new Promise((resolve) => waiting.set(jobId, resolve));
       const since = performance.now();
       await queue.add('job', data, { jobId, removeOnComplete: 1000 });
+      if (options.wait_replicas > 0) await replicated();
       await completed;
       waiting.delete(jobId);
       const now = performance.now();

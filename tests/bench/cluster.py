@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench-cluster`: three nodes of Kiwi, of etcd, and of redis-server with WAIT, by turns in one run.
+"""`make bench NAME=cluster`: three nodes of Kiwi, of etcd, and of redis-server with WAIT, by turns in one run.
 
 SET throughput and latency at 50 connections, 64-byte values, pipeline 1 and 16; everything is synced
 before it is acknowledged (raft.fsync always; etcd's default; appendfsync always, one master and two
@@ -24,7 +24,7 @@ import report
 from testing import paths
 from testing.cluster import Cluster
 from testing.ports import free_port
-from testing.resp import Client
+from testing.resp import Client, RespError
 from testing.server import Reference, close_all
 from testing.wait import join_all, wait_until
 
@@ -161,23 +161,28 @@ def throughput(args, systems, folder):
 
 
 class Prober(threading.Thread):
-    """Writes to one node continuously, and records the time of each OK."""
+    """Sends a command, by default a write, to one node continuously, and records the time of each success."""
 
-    def __init__(self, node):
+    def __init__(self, node, *command):
         super().__init__(daemon=True)
-        self.node = node
+        self.node, self.command = node, command or ("SET", f"probe:{node.id}", "x" * 64)
         self.ended = False
         self.answered = []
+        self.failed = []  # When each failed request began and ended.
 
     def run(self):
         client = None
         while not self.ended:
+            began = time.monotonic()
             try:
                 client = client or Client(self.node.port, timeout=5)
-                if client.command("SET", f"probe:{self.node.id}", "x" * 64) == "OK":
+                if isinstance(client.command(*self.command), RespError):
+                    self.failed.append((began, time.monotonic()))
+                else:
                     self.answered.append(time.monotonic())
                 time.sleep(0.001)
             except (OSError, ValueError):
+                self.failed.append((began, time.monotonic()))
                 client = client and client.close()
                 time.sleep(0.005)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench-restart`: measures how long Kiwi and Valkey with AOF need to answer again after a crash and after a stop.
+"""`make bench NAME=restart`: measures how long Kiwi and Valkey with AOF need to answer after a crash and after a stop.
 
 Each server runs a workload with a sync every second, and is then paused. A copy of its folder stands for the files that
 `kill -9` would leave, so the crash and the orderly stop are measured on the same state. The target for both is Valkey's
@@ -65,7 +65,7 @@ class Trial:
             ok(self.server.command("HSET", "prices", *(word for i in range(PRICES) for word in (i, i))))
             ok(self.server.command("SCRIPT", "LOAD", SUM_PRICES))
         for phase in self.workload.phases:
-            self.rate = self.bench.drive(self.workload, phase, self.server)["rate"]
+            self.rate = self.bench.drive(self.workload, phase, [self.server])["rate"]
         self.server.pause()
         os.killpg(self.server.process.pid, signal.SIGSTOP)  # Valkey may have a child that rewrites the AOF.
 

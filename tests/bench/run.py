@@ -209,6 +209,8 @@ class Bench:
     def options(self, workload, side):
         kiwi, peer = PERSISTENCE[workload.persistence]
         faults = FAULTS if workload.slow_ms else {}
+        if workload.tls and workload.nodes > 1:
+            peer = peer | {"tls-replication": "yes"}
         return workload.options | (kiwi | faults | dict(self.args.kiwi_option) if side.is_kiwi else peer)
 
     def start_servers(self, workload, side, stack):
@@ -261,7 +263,7 @@ class Bench:
         else:
             events = Rewrites(servers if phase.load else [], phase.seconds)
         wait_replicas = workload.nodes // 2 if phase.waits and not side.is_kiwi else 0
-        totals = self.drive(workload, phase, servers[0], events.step, wait_replicas)
+        totals = self.drive(workload, phase, servers[:1], events.step, wait_replicas)
         spent = sum(server.processor_seconds() for server in servers) - before
         if phase.joins:
             events.finish()
@@ -287,18 +289,19 @@ class Bench:
         with contextlib.ExitStack() as stack:
             for node in (*cluster.servers, newcomer):
                 stack.callback(discard, node)
-            self.drive(workload, prepare, cluster.start().wait_serving())
+            self.drive(workload, prepare, [cluster.start().wait_serving()])
             replacement = Replacement(cluster, newcomer, phase.seconds)
-            figures = self.drive(workload, phase, cluster.leader(), replacement.step)
+            figures = self.drive(workload, phase, [cluster.leader()], replacement.step)
             return {phase.title: figures | replacement.figures()}
 
-    def drive(self, workload, phase, server, each_second=lambda: None, wait_replicas=0):
-        """Runs the load client. Returns its totals, with the figures of each second under "series"."""
+    def drive(self, workload, phase, servers, each_second=lambda: None, wait_replicas=0):
+        """Runs the load client on `servers`. Returns its totals, with the figures of each second under "series"."""
         command, environment = [self.args.load_client], None
         if workload.kind == "bullmq":
             command = ["node", pathlib.Path(__file__).with_name("bullmq_load.js")]
             environment = {**os.environ, "NODE_PATH": str(npm.install_client_packages())}
-        command += [f"port={server.port}", f"connections={FIXED_RATE_CONNECTIONS if phase.rate else CONNECTIONS}",
+        connections = phase.connections or (FIXED_RATE_CONNECTIONS if phase.rate else CONNECTIONS)
+        command += [*(f"port={server.port}" for server in servers), f"connections={connections}",
                     f"wait_replicas={wait_replicas}", *(f"command={c}" for c in phase.commands)]
         command += [f"{name}={getattr(phase, name)}"
                     for name in ("keys", "value_bytes", "pipeline", "seconds", "requests", "distribution", "rate")]
@@ -318,7 +321,7 @@ class Bench:
                 client.kill()
             if client.wait() != 0:
                 errors.seek(0)
-                raise RuntimeError(f"{pathlib.Path(server.binary).name}: {errors.read().strip() or 'timed out'}")
+                raise RuntimeError(f"{pathlib.Path(servers[0].binary).name}: {errors.read().strip() or 'timed out'}")
             output.seek(0)
             *series, total = map(json.loads, output)
         return total | {"series": series}

@@ -98,7 +98,7 @@ def filters(turn):
     figures = [loaded, *map(turn.search, (tags, ranges, both), (by_tag, by_range, by_both)), turn.run(alone)]
     background = replace(turn.with_file(tags, ()), seconds=beside.seconds)
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        queries = pool.submit(turn.bench.drive, turn.workload, background, turn.server)
+        queries = pool.submit(turn.bench.drive, turn.workload, background, [turn.server])
         figures.append(turn.run(beside) | {"note": f"beside {queries.result()['rate']:,.0f} queries a second"})
     turn.restart(loaded, *by_tag[0])
     return figures

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench-traces TRACES=FOLDER`: replays cache traces through Kiwi and Valkey, and prints their misses.
+"""`make bench NAME=traces TRACES=FOLDER`: replays cache traces through Kiwi and Valkey, and prints their misses.
 
 A trace is a file *.trace.xz with one key of four bytes for each access. An access is a read, and a write after a miss.
 All servers get the same memory for data, beyond what they use when they are empty. They count idle time in seconds, so
@@ -32,8 +32,10 @@ STEP = 50  # Accesses in one pipeline.
 
 @dataclass
 class Cache:
+    """The steps of a replay take turns on the clients in `readers`, and on those in `writers`."""
     server: Server
-    client: object
+    readers: list
+    writers: list
     data_bytes: int
     miss_share: float = 0
     private_samples: list = field(default_factory=list)
@@ -48,12 +50,24 @@ def start_cache(stack, name, policy, data_bytes, kiwi_binary):
     options = {"maxmemory-policy": f"allkeys-{policy}"}
     server = (Server(options | {"storage.backend": "memory"}, binary=kiwi_binary) if name == "Kiwi"
               else Reference(options, binary=find_peer("valkey", {}).binary))
-    client = stack.enter_context(stack.enter_context(server).client())
+    clients = [stack.enter_context(stack.enter_context(server).client())]
+    limit_memory(clients[0], name, data_bytes)
+    return Cache(server, clients, clients, data_bytes)
+
+
+def limit_memory(client, name, data_bytes):
     keys = range(1000)
     client.pipeline([("SET", key, "") for key in keys] + [("DEL", *keys)])
     empty = int(info(client)["used_memory_dataset" if name == "Kiwi" else "used_memory"])
     ok(client.command("CONFIG", "SET", "maxmemory", empty + data_bytes))
-    return Cache(server, client, data_bytes)
+
+
+def read_trace(path, accesses_max):
+    """Returns the accesses, and the size of all their values."""
+    with lzma.open(path) as file:
+        data = file.read(4 * accesses_max)
+    accesses = [data[at:at + 4] for at in range(0, len(data), 4)]
+    return accesses, len(set(accesses)) * len(VALUE)
 
 
 def replay(accesses, caches, seconds):
@@ -62,9 +76,10 @@ def replay(accesses, caches, seconds):
         time.sleep(max(0, begin + seconds * at / len(accesses) - time.monotonic()))
         keys = accesses[at:at + STEP]
         for cache in caches:
-            sizes = cache.client.pipeline([("STRLEN", key) for key in keys])
+            reader, writer = (clients[at // STEP % len(clients)] for clients in (cache.readers, cache.writers))
+            sizes = reader.pipeline([("STRLEN", key) for key in keys])
             missed = {key for key, size in zip(keys, sizes) if not size}
-            assert set(cache.client.pipeline([("SET", key, VALUE) for key in missed])) <= {"OK"}
+            assert set(writer.pipeline([("SET", key, VALUE) for key in missed])) <= {"OK"}
             cache.miss_share += len(missed) / len(accesses)
             if at % (10 * STEP) == 0:
                 cache.private_samples.append(cache.server.private_bytes())
@@ -81,10 +96,7 @@ def misses_at(caches, private_mb):
 
 def run_trace(path, args):
     """Returns the caches of each side, by ascending size."""
-    with lzma.open(path) as file:
-        data = file.read(4 * args.accesses)
-    accesses = [data[at:at + 4] for at in range(0, len(data), 4)]
-    all_bytes = len(set(accesses)) * len(VALUE)
+    accesses, all_bytes = read_trace(path, args.accesses)
     with contextlib.ExitStack() as stack:
         sides = {side: [start_cache(stack, *side, int(share * all_bytes), args.kiwi_binary)
                         for share in (SHARES if side[0] == "Kiwi" else (*SHARES, VALKEY_SHARE_MAX))] for side in SIDES}

@@ -2,7 +2,9 @@
 //
 //   workload_load NAME=VALUE...
 //
-//   port, connections, pipeline
+//   port               It may be repeated. The connections are then spread evenly over the ports,
+//                      and so are the pipelines of a rate.
+//   connections, pipeline
 //   tls_ca, tls_cert, tls_key  With these files, the connections use TLS.
 //   seconds, requests  The run ends at the first of these limits. 0 means no limit.
 //   rate               Start so many pipelines a second, each on an idle connection. 0 means that
@@ -62,7 +64,7 @@ struct Template {
 };
 
 struct Options {
-  uint64_t port = 0;
+  std::vector<int> ports;
   uint64_t connections = 50;
   uint64_t pipeline = 1;
   double seconds = 0;
@@ -125,9 +127,8 @@ Distribution ParseDistribution(const std::string& name) {
 }
 
 void SetOption(const std::string& name, const std::string& value, Options* o) {
-  const std::array<std::pair<std::string_view, uint64_t*>, 9> numbers{
-      {{"port", &o->port},
-       {"connections", &o->connections},
+  const std::array<std::pair<std::string_view, uint64_t*>, 8> numbers{
+      {{"connections", &o->connections},
        {"pipeline", &o->pipeline},
        {"requests", &o->requests},
        {"rate", &o->rate},
@@ -140,7 +141,9 @@ void SetOption(const std::string& name, const std::string& value, Options* o) {
     *number = std::strtoull(value.c_str(), nullptr, 10);
     return;
   }
-  if (name == "seconds") {
+  if (name == "port") {
+    o->ports.push_back(std::atoi(value.c_str()));
+  } else if (name == "seconds") {
     o->seconds = std::strtod(value.c_str(), nullptr);
   } else if (name == "distribution") {
     o->distribution = ParseDistribution(value);
@@ -166,8 +169,8 @@ Options ParseOptions(const std::vector<std::string>& arguments) {
     const size_t equals = argument.find('=');
     SetOption(argument.substr(0, equals), argument.substr(equals + 1), &o);
   }
-  if (o.commands.empty() || (o.seconds <= 0 && o.requests == 0) ||
-      std::min({o.port, o.connections, o.pipeline, o.keys, o.ttl}) == 0) {
+  if (o.commands.empty() || (o.seconds <= 0 && o.requests == 0) || o.ports.empty() ||
+      o.connections < o.ports.size() || std::min({o.pipeline, o.keys, o.ttl}) == 0) {
     Fail("usage: workload_load port=PORT seconds=S|requests=N 'command=1 GET {key}' ...");
   }
   return o;
@@ -325,6 +328,7 @@ T OrFail(Result<T> result) {
 
 struct Connection {
   int fd = -1;
+  size_t port_index = 0;
   std::unique_ptr<tls::Session> tls;
   std::string out;
   size_t sent = 0;
@@ -341,8 +345,10 @@ class Load {
       : options_(options), generator_(options), connections_(options.connections) {
     std::shared_ptr<const tls::Context> context;
     if (!options.tls.ca_cert_file.empty()) context = OrFail(tls::Context::Load(options.tls));
+    size_t opened = 0;
     for (Connection& c : connections_) {
-      c.fd = Connect(static_cast<int>(options.port));
+      c.port_index = opened++ % options.ports.size();
+      c.fd = Connect(options.ports[c.port_index]);
       if (context != nullptr) {
         c.tls = OrFail(tls::Session::Connect(*context, c.fd, "127.0.0.1"));
         OrFail(c.tls->Handshake());
@@ -399,15 +405,18 @@ class Load {
     return begin_ + std::chrono::nanoseconds(pipelines * 1'000'000'000 / options_.rate);
   }
 
+  // Returns the idle connections of the port that gets the next pipeline.
+  std::vector<Connection*>& NextIdle() { return idle_[issued_ / options_.pipeline % idle_.size()]; }
+
   // Returns how long the client may sleep.
   std::chrono::nanoseconds StartDuePipelines() {
     constexpr std::chrono::nanoseconds kLongestSleep = std::chrono::milliseconds(100);
     const Clock::time_point now = Clock::now();
-    while (!idle_.empty() && !Ended(NextDue())) {
+    while (!NextIdle().empty() && !Ended(NextDue())) {
       const Clock::time_point due = NextDue();
       if (due > now) return std::min<std::chrono::nanoseconds>(due - now, kLongestSleep);
-      Connection* const c = idle_.back();
-      idle_.pop_back();
+      Connection* const c = NextIdle().back();
+      NextIdle().pop_back();
       StartPipeline(c);
       c->since = due;
     }
@@ -416,7 +425,7 @@ class Load {
 
   void OnIdle(Connection* c) {
     if (options_.rate > 0) {
-      idle_.push_back(c);
+      idle_[c->port_index].push_back(c);
     } else if (!Ended(last_reply_)) {
       StartPipeline(c);
     }
@@ -486,7 +495,8 @@ class Load {
   Generator generator_;
   const int epoll_ = epoll_create1(0);
   std::vector<Connection> connections_;
-  std::vector<Connection*> idle_;  // Always empty without a rate.
+  // One list for each port. The lists stay empty without a rate.
+  std::vector<std::vector<Connection*>> idle_{options_.ports.size()};
   std::vector<char> buffer_ = std::vector<char>(size_t{256} << 10);
   uint64_t issued_ = 0;
   size_t busy_ = 0;  // Counts the connections that await replies.

@@ -40,6 +40,7 @@ class Phase:
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     `share_of` names another phase, of whose throughput Kiwi must reach SHARE_OF_STRINGS.
     `cost_of` names another phase, whose processor time Kiwi may exceed by the factor UNCOVERED_COST.
+    `connections` replaces CONNECTIONS or FIXED_RATE_CONNECTIONS.
     search.py sets `file`, which has the requests of a phase without `commands`.
     """
     title: str
@@ -61,6 +62,7 @@ class Phase:
     share_of: str = ""
     cost_of: str = ""
     file: str = ""
+    connections: int = 0
 
 
 @dataclass(frozen=True)

@@ -2,7 +2,7 @@
 add_library(chaos_checker STATIC checker.cc history.cc)
 target_include_directories(chaos_checker PUBLIC ${PROJECT_SOURCE_DIR}/tests)
 target_link_libraries(chaos_checker PUBLIC kiwi_base)
-target_precompile_headers(chaos_checker REUSE_FROM kiwi_base_hot)
+target_precompile_headers(chaos_checker REUSE_FROM kiwi_base)
 
 add_executable(linearize linearize_main.cc)
 target_link_libraries(linearize PRIVATE chaos_checker)

@@ -4,11 +4,12 @@ import time
 import pytest
 
 import workload
-from chaos_test import Run
+from chaos_test import Run, chosen_faults
 from sharded_chaos_test import ShardedRun
 
 CACHE = {"storage.backend": "memory", "fault.file-layer": "no"}
 ONE_AT_A_TIME = ["kill-one", "pause", "halves", "isolated-leader", "one-way", "transfer"]
+LOSSLESS = [*ONE_AT_A_TIME, "bridge", "bad-links", "clock-skew", "clock-drift", "membership"]
 
 
 def allow_emptying(run):
@@ -44,3 +45,11 @@ def test_a_cache_returns_from_quorum_losses_and_is_never_stale(tmp_path, seed, n
 def test_a_sharded_cache_is_never_stale_while_slots_migrate(tmp_path, seed):
     run = ShardedRun(tmp_path, seed, shards=2, nodes=3, faults=["kill-majority"], options=CACHE)
     allow_emptying(run).check(seconds=25)
+
+
+@pytest.mark.soak
+def test_a_long_run_of_a_cache_is_linearizable(tmp_path, seed, pytestconfig):
+    option = pytestconfig.option
+    chosen = chosen_faults(option)
+    chosen |= {"faults": chosen["faults"] or LOSSLESS, "options": CACHE | chosen["options"]}
+    Run(tmp_path, seed, option.nodes, leases=option.leases, **chosen).check(option.seconds)

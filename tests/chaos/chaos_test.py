@@ -3,6 +3,7 @@
 After the faults are healed, all nodes must have the same data, and the history of all clients must be linearizable.
 The history includes final reads through every node, so it also shows any acknowledged write that is missing.
 """
+import contextlib
 import json
 import random
 import subprocess
@@ -12,10 +13,11 @@ import pytest
 
 import all_types
 import workload
-from nemesis import Nemesis
+from nemesis import Nemesis, Strikes
 from testing import certificates, paths
 from testing.cluster import Cluster, wait_equal
 from testing.ctl import succeeded
+from testing.leases import Renewer
 from testing.processes import SPAWN
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -23,8 +25,10 @@ from testing.wait import wait_until
 pytestmark = pytest.mark.probed
 
 PROCESSES = 4
-CLIENTS_PER_PROCESS = 5
 MOST_NODES = 32
+# On a busy machine every holder is slow, and its back-off grows to 30 times this value.
+LEASES = {"raft.follower-leases": "yes", "raft.lease-backoff-ms": 2}
+OVERTIME_SECONDS = 120  # A run with leases lasts up to this much longer, until each fault has struck one.
 
 
 class NotLinearizable(AssertionError):
@@ -32,13 +36,22 @@ class NotLinearizable(AssertionError):
 
 
 class Run:
-    """One chaos run, whose histories go into `folder`. `faults` and `without` hold names of nemesis.FAULTS."""
+    """One chaos run, whose histories go into `folder`. `faults` and `without` hold names of nemesis.FAULTS.
 
-    def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, options=None, cluster=None):
+    With `leases`, the followers get enough reads to hold read leases, and each kind of fault must strike them.
+    """
+    clients_per_process = 5
+
+    def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, leases=False, options=None,
+                 cluster=None):
+        assert not (readindex and leases), "read leases need raft.read-mode lease, and bounded drift"
         self.folder = folder
+        self.strikes = Strikes(Renewer(self.servers)) if leases else None
         args = {**FAULTS, "raft.checkpoint-entries": 1500}  # A node that lags then needs a snapshot.
         if readindex:
             args["raft.read-mode"] = "readindex"
+        if leases:
+            args |= LEASES
         self.cluster = cluster or Cluster(args | (options or {}), nodes, metrics=True)
         self.ports = SPAWN.Array("i", MOST_NODES)
         skew_ms = 3_600_000 if nodes > 1 else 200
@@ -49,12 +62,16 @@ class Run:
             # Monotonic clocks count the time, except while a standalone node is down.
             "expiry_slack_ms": None if readindex else 30 if nodes > 1 else 30 + 2 * skew_ms,
         }
-        self.nemesis = Nemesis(self.cluster, random.Random(f"{seed}-nemesis"),
-                               {**self.settings, "members_changed": self.publish_ports}, faults, without)
+        if leases:
+            self.settings |= {"pace": 40, "follower_reads": 0.8}  # Saturated followers would rarely get a lease.
+        self.nemesis = Nemesis(self.cluster, random.Random(f"{seed}-nemesis"), self.nemesis_settings(), faults, without)
         self.first_term = self.begin = self.ran = 0
 
     def servers(self):
         return self.cluster.servers
+
+    def nemesis_settings(self):
+        return {**self.settings, "members_changed": self.publish_ports, "strikes": self.strikes}
 
     def check(self, seconds):
         """Injects faults for `seconds`, and then checks the nodes and the history."""
@@ -66,25 +83,28 @@ class Run:
         self.disturb(seconds)
         self.report()
         wait_equal(self.cluster.servers)
-        workload.read_back(self.cluster.servers, workload.all_keys(self.ran), self.folder / "history.final")
+        self.read_back()
         self.check_history()
+        self.check_strikes()
 
     def disturb(self, seconds):
         self.publish_ports()
-        self.begin = time.monotonic()
+        self.begin = self.settings["begin"] = time.monotonic()
         stop = SPAWN.Event()
-        arguments = (CLIENTS_PER_PROCESS, self.ports, {**self.settings, "begin": self.begin}, stop)
+        arguments = (self.clients_per_process, self.ports, self.settings, stop)
         clients = [SPAWN.Process(target=workload.run_threads, args=(i, *arguments)) for i in range(PROCESSES)]
-        clients.append(SPAWN.Process(target=all_types.run,
-                                     args=(self.settings["seed"], self.ports, stop, self.settings["certificate"])))
+        if "roles" not in self.settings:
+            clients.append(SPAWN.Process(target=all_types.run,
+                                         args=(self.settings["seed"], self.ports, stop, self.settings["certificate"])))
         for client in clients:
             client.start()
         try:
             wait_until("all clients have started",
-                       lambda: len(list(self.folder.glob("history.*"))) >= PROCESSES * CLIENTS_PER_PROCESS)
+                       lambda: len(list(self.folder.glob("history.*"))) >= PROCESSES * self.clients_per_process)
             end = time.monotonic() + seconds
-            while time.monotonic() < end:
-                self.nemesis.round(self.log)
+            with self.strikes.renewer if self.strikes else contextlib.nullcontext():
+                while time.monotonic() < end + (OVERTIME_SECONDS if self.strikes and self.strikes.missing() else 0):
+                    self.nemesis.round(self.log)
             time.sleep(1)  # The history ends with a second without faults.
         finally:
             self.ran = time.monotonic() - self.begin
@@ -93,6 +113,9 @@ class Run:
                 client.join(30)
                 client.kill()
         assert [client.exitcode for client in clients] == [0] * len(clients), "a client failed or hangs"
+
+    def read_back(self):
+        workload.read_back(self.cluster.servers, workload.all_keys(self.ran), self.folder / "history.final")
 
     def check_history(self):
         history = self.folder / "history"
@@ -104,6 +127,13 @@ class Run:
         if result.returncode == 1:
             raise NotLinearizable(result.stdout[-6000:] + result.stderr[-2000:])
         print(succeeded(result))
+
+    def check_strikes(self):
+        if self.strikes:
+            probes = self.strikes.renewer.probes
+            print(f"leases: followers read locally in {probes[True]} of {probes.total()} probes")
+            print("faults that struck leases:", ", ".join(f"{n} {c}" for n, c in sorted(self.strikes.count.items())))
+            assert not self.strikes.missing(), f"these faults never struck a lease: {sorted(self.strikes.missing())}"
 
     def log(self, text):
         print(f"{time.monotonic() - self.begin:7.1f} s  {text}", flush=True)
@@ -169,4 +199,5 @@ def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
 @pytest.mark.soak
 def test_a_long_run_is_linearizable(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
-    Run(tmp_path, seed, option.nodes, readindex=option.readindex, **chosen_faults(option)).check(option.seconds)
+    run = Run(tmp_path, seed, option.nodes, readindex=option.readindex, leases=option.leases, **chosen_faults(option))
+    run.check(option.seconds)

@@ -6,6 +6,8 @@ class Fault:
     """start() injects the fault and returns a description for the log. heal() undoes it."""
     alone = False
     least_nodes = 1
+    took_effect = True  # start() clears it if it finds no victim, or if the cluster refuses the change.
+    victims = None  # The nodes that the fault stops, cuts off or deprives of their disks. None if it may be any node.
 
     def __init__(self, cluster, chance, settings):
         self.cluster = cluster

@@ -38,6 +38,7 @@ class EmptiedDisk(Fault):
     """Restarts a member with its old configuration and an empty disk. It must not vote, and must rejoin by itself."""
     alone = True
     least_nodes = 3
+    victims = property(lambda self: [self.victim])
 
     def start(self):
         self.victim = self.some()
@@ -47,7 +48,9 @@ class EmptiedDisk(Fault):
         self.victim.kill()
         shutil.rmtree(self.victim.folder)
         self.victim.folder.mkdir()
-        if "raft.join" in self.victim.args:
+        if sum("raft.initial-members" in node.args for node in self.cluster.servers) == 1:
+            self.victim.args.pop("raft.initial-members", None)  # All peers that it lists have been replaced.
+        if "raft.initial-members" not in self.victim.args:
             set_contacts(self.victim, self.cluster)
         if self.chance.random() < 0.5:
             self.victim.start(wait=False)  # Concurrently with the healing of other faults, or later.
@@ -65,6 +68,7 @@ class DamagedDisk(Fault):
     """A member is killed and a random one of its files is damaged. It must repair itself without an operator."""
     alone = True
     least_nodes = 3
+    victims = property(lambda self: [self.victim])
 
     def start(self):
         self.victim = victim = self.some()
@@ -93,7 +97,7 @@ class RestoredBackup(EmptiedDisk):
     def start(self):
         voters = self.cluster.voters()
         known = [n for i, n in sorted(self.cluster.nodes.items()) if i in voters and "raft.initial-members" in n.args]
-        if not known:
+        if len(known) < 2:  # The victim must list a peer that is still a member.
             return None
         self.victim = victim = self.chance.choice(known)
         file = victim.folder.with_name(f"backup-{time.monotonic_ns()}")
@@ -126,7 +130,7 @@ class Replacement(Fault):
             return None
         victim = self.some(0.25)
         reply = leader.ask("RAFT.NODE", "REMOVE", victim.id)
-        self.victim = victim
+        self.victim, self.took_effect = victim, reply == "OK"
         self.certain = reply == "OK" or (isinstance(reply, RespError) and not reply.startswith("UNKNOWN"))
         return f"remove {victim.id}: {reply}"
 
@@ -147,8 +151,8 @@ class Replacement(Fault):
         wait_until(f"{node.id} is a voter; {cluster.describe()}", lambda: node.id in cluster.voters(), HEAL_SECONDS,
                    0.1)
         self.settings["members_changed"]()
-        # The membership must survive a restart of the members.
-        if self.chance.random() < 0.6:
+        # The membership must survive a restart of the members, which would empty a cache.
+        if self.chance.random() < 0.6 and node.args.get("storage.backend") != "memory":
             restart = Restart(cluster, self.chance, self.settings)
             restart.start()
             restart.heal()

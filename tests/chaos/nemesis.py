@@ -1,4 +1,7 @@
 """The faults of a chaos run, drawn from one seed. Each fault begins, lasts for a while, and is healed."""
+import collections
+import contextlib
+import itertools
 import time
 
 from fault import HEAL_SECONDS, Fault
@@ -7,6 +10,7 @@ from testing.disk_damage import lose_log_summary
 from testing.prober import Prober
 from testing.resp import ok
 from testing.wait import wait_until
+from workload import now_us
 
 COMMANDS = {
     "partition": "FAULT.INJECT partition from {a} to {b}",
@@ -41,6 +45,7 @@ def clear(node):
 class Kill(Fault):
     def start(self):
         self.victims = self.several()
+        self.took_effect = bool(self.victims)
         what = f"kill -9 {self.name_of(self.victims)}"
         for node in self.victims:
             node.kill()
@@ -71,7 +76,10 @@ class KillMajority(Kill):
 
     def several(self):
         nodes = sorted(self.cluster.servers, key=lambda n: n.id)
-        return self.chance.sample(nodes, self.chance.randint(len(nodes) // 2 + 1, len(nodes)))
+        # After the loss of every node, a cache bootstraps again only if all its initial members are back.
+        initial = str(nodes[0].args.get("raft.initial-members", ""))
+        replaced = bool(initial) and any(f"{node.id}@" not in initial for node in nodes)
+        return self.chance.sample(nodes, self.chance.randint(len(nodes) // 2 + 1, len(nodes) - replaced))
 
 
 class Pause(Fault):
@@ -85,6 +93,31 @@ class Pause(Fault):
     def heal(self):
         for node in self.victims:
             node.resume()
+
+
+class Snapshot(Pause):
+    """Pauses a follower until the leader has compacted its log, so that the follower needs a snapshot."""
+    alone = True
+    least_nodes = 3
+    SILENCE_SECONDS = 2  # The leader keeps the log for a follower that was active recently.
+
+    def several(self):
+        self.since = time.monotonic()
+        leader = self.cluster.claimed_leader()
+        return [self.chance.choice([node for _, node in sorted(self.cluster.nodes.items()) if node is not leader])]
+
+    def heal(self):
+        time.sleep(max(0, self.since + self.SILENCE_SECONDS - time.monotonic()))
+        if leader := self.cluster.claimed_leader():
+            last, numbers = leader.status().get("last_index", 0), itertools.count()
+
+            def compacted():
+                if leader.args.get("storage.backend") == "memory":  # A cache keeps the log up to its limit.
+                    leader.ask("SET", f"filler:{next(numbers)}", bytes(1 << 19), "PX", 1)
+                return leader.ask("RAFT.CHECKPOINT") == "OK" and leader.status().get("first_index", 0) > last
+            with contextlib.suppress(TimeoutError):
+                wait_until("the leader has compacted its log", compacted, 10, 0.05)
+        super().heal()
 
 
 class LinkFault(Fault):
@@ -119,6 +152,7 @@ class Halves(LinkFault):
         ids = self.shuffled()
         cut = self.chance.randint(1, len(ids) - 1)
         self.inject("partition", both_ways(ids[:cut], ids[cut:]))
+        self.victims = [self.cluster.nodes[i] for i in min(ids[:cut], ids[cut:], key=len)]
         return f"partition {ids[:cut]} | {ids[cut:]}"
 
 
@@ -128,6 +162,7 @@ class IsolatedLeader(LinkFault):
         if not node:
             return None
         self.inject("partition", both_ways([node.id], [i for i in self.ids() if i != node.id]))
+        self.victims = [node]
         return f"isolate {node.id} (leader)"
 
 
@@ -171,6 +206,7 @@ class BadLinks(LinkFault):
 class OnNode(LinkFault):
     """A fault of one node that FAULT.CLEAR ends."""
     least_nodes = 1
+    victims = property(lambda self: [self.node])
 
     def tell(self, what, **words):
         self.node = self.some()
@@ -182,6 +218,8 @@ class OnNode(LinkFault):
 
 
 class ClockSkew(OnNode):
+    victims = ()
+
     def start(self):
         limit = self.settings["skew_ms"]
         return self.tell("clock-skew", ms=self.chance.randint(-limit, limit))
@@ -189,6 +227,7 @@ class ClockSkew(OnNode):
 
 class ClockDrift(OnNode):
     """Makes a clock run fast or slow, within the drift that leases tolerate (raft.clock-drift-percent)."""
+    victims = ()
 
     def start(self):
         limit = self.settings["drift_percent"]
@@ -257,6 +296,8 @@ class LyingDisk(Fault):
 
 
 class Checkpoint(Fault):
+    victims = ()
+
     def start(self):
         node = self.some(0.3)
         if not node:
@@ -267,13 +308,32 @@ class Checkpoint(Fault):
 
 class Transfer(Fault):
     least_nodes = 2
+    victims = ()
 
     def start(self):
         leader = self.cluster.claimed_leader()
         if not leader:
             return None
         target = self.chance.choice([i for i in sorted(self.cluster.nodes) if i != leader.id])
-        return f"transfer from {leader.id} to {target}: {leader.ask('RAFT.TRANSFER_LEADER', target)}"
+        reply = leader.ask("RAFT.TRANSFER_LEADER", target)
+        self.took_effect = reply == "OK"
+        return f"transfer from {leader.id} to {target}: {reply}"
+
+
+class Resize(Fault):
+    """Resizes the thread pools of all nodes twice, which moves connections between net loops."""
+    victims = ()
+
+    def start(self):
+        sizes = {pool: self.chance.randint(1, 4) for pool in ("network", "storage")}
+        words = [word for pool, size in sizes.items() for end in ("min", "max")
+                 for word in (f"runtime.{pool}-threads-{end}", size)]
+        replies = [node.ask("CONFIG", "SET", *words) for node in self.cluster.servers if not node.paused]
+        self.took_effect = "OK" in replies
+        return f"resize the pools to {sizes}: {replies}"
+
+    def heal(self):
+        self.start()
 
 
 FAULTS = {
@@ -285,8 +345,32 @@ FAULTS = {
     "restart": (Restart, 2), "emptied-disk": (EmptiedDisk, 2),
     "restored-backup": (RestoredBackup, 2), "damaged-disk": (DamagedDisk, 3),
     "lying-disk": (LyingDisk, 1), "kill-one": (KillOne, 20), "kill-majority": (KillMajority, 1),
+    "snapshot": (Snapshot, 8), "resize": (Resize, 5),
 }
-ONLY_IF_NAMED = ("lying-disk", "kill-one", "kill-majority")
+ONLY_IF_NAMED = ("lying-disk", "kill-one", "kill-majority", "snapshot", "resize")
+
+# One round of faults, in microseconds of workload.now_us(). All its `faults` had begun when it `struck`. `ports` are
+# the client ports of the victims, or of all members unless a majority was spared. `frozen` is true if the victims are a
+# minority that was only paused.
+Outage = collections.namedtuple("Outage", "start struck end faults ports frozen")
+
+
+class Strikes:
+    """Counts, by name, the faults that began while all followers of their cluster held read leases."""
+
+    def __init__(self, renewer):
+        self.renewer = renewer
+        self.count = collections.Counter()
+        self.wanted = set()
+
+    def missing(self):
+        return self.wanted - set(self.count)
+
+    def await_leases(self, cluster, seconds):
+        """Returns true as soon as all followers hold leases, and false after `seconds`."""
+        with contextlib.suppress(TimeoutError):
+            return wait_until("leases", lambda: self.renewer.all_followers_hold(cluster), seconds, 0.005)
+        return False
 
 
 class Nemesis:
@@ -296,15 +380,22 @@ class Nemesis:
         self.settings = settings
         self.count = {}
         self.slowest_heal = 0.0
+        self.outages = []
         self.shares = {}
         assert {*only, *without} <= set(FAULTS), f"the known faults are {list(FAULTS)}"
         for name, (kind, share) in FAULTS.items():
             if (kind.least_nodes <= len(cluster.nodes) and name not in without and
                     (name in only if only else name not in ONLY_IF_NAMED)):
                 self.shares[name] = share
+        self.strikes = settings.get("strikes")
+        if self.strikes:
+            self.strikes.wanted = set(self.shares)
 
     def draw(self):
-        names = [self.chance.choices(list(self.shares), list(self.shares.values()))[0]]
+        # By chance alone, even a long run would miss some of the rare faults.
+        missing = self.strikes.missing() if self.strikes else ()
+        shares = {name: share for name, share in self.shares.items() if name in missing or not missing}
+        names = [self.chance.choices(list(shares), list(shares.values()))[0]]
         if self.chance.random() < 0.35 and not FAULTS[names[0]][0].alone:
             more = {n: s for n, s in self.shares.items() if n not in names and not FAULTS[n][0].alone}
             if more:
@@ -314,13 +405,17 @@ class Nemesis:
     def round(self, log):
         """Runs a calm period, one or two faults, and the healing. Raises if the cluster does not recover."""
         time.sleep(self.chance.uniform(0.3, 2.0))
-        begun = []
+        begun, members = {}, self.cluster.servers
+        start = struck = now_us()
         for name in self.draw():
             fault = FAULTS[name][0](self.cluster, self.chance, self.settings)
+            leased = self.strikes and self.strikes.await_leases(self.cluster, 0 if begun else 5)
             told = fault.start()
             if told:
                 log(told)
-                begun.append(fault)
+                if leased and fault.took_effect:
+                    self.strikes.count[name] += 1
+                begun[name], struck = fault, now_us()
                 self.count[name] = self.count.get(name, 0) + 1
                 time.sleep(self.chance.uniform(0.0, 0.5))
         if not begun:
@@ -332,9 +427,17 @@ class Nemesis:
             Prober.current.await_verdict()
         time.sleep(max(0, end - time.monotonic()))
         # Resume paused nodes first, so that they receive the commands that heal the other faults.
-        for fault in sorted(begun, key=lambda f: (not isinstance(f, Pause), f.alone)):
+        for fault in sorted(begun.values(), key=lambda f: (not isinstance(f, Pause), f.alone)):
             fault.heal()
         healed = time.monotonic()
         leader = self.cluster.wait_serving(HEAL_SECONDS)
         self.slowest_heal = max(self.slowest_heal, time.monotonic() - healed)
         log(f"healed after {time.monotonic() - healed:.1f} s, leader {leader.id}")
+        self.outages.append(Outage(start, struck, now_us(), list(begun), *self.harm(begun.values(), members)))
+
+    def harm(self, faults, members):
+        """Returns the `ports` and `frozen` of an Outage. `members` are those from before the faults."""
+        victims = {node for fault in faults for node in (members if fault.victims is None else fault.victims)}
+        if 2 * len(victims) >= len(members):
+            return [node.port for node in {*members, *self.cluster.servers}], False
+        return [node.port for node in victims], all(isinstance(fault, Pause) for fault in faults if fault.victims)

@@ -36,6 +36,10 @@ class Nemeses:
     def slowest_heal(self):
         return max(nemesis.slowest_heal for nemesis in self.each)
 
+    @property
+    def outages(self):
+        return [outage for nemesis in self.each for outage in nemesis.outages]
+
     def round(self, log):
         index = self.chance.randrange(len(self.each))
         self.each[index].round(lambda text: log(f"shard {index + 1}: {text}"))
@@ -72,14 +76,13 @@ class Mover(threading.Thread):
 
 
 class ShardedRun(chaos_test.Run):
-    def __init__(self, folder, seed, shards, nodes, *, faults=(), without=(), options=None):
-        args = {**FAULTS, "raft.checkpoint-entries": 1500, **(options or {})}
+    def __init__(self, folder, seed, shards, nodes, *, faults=(), without=(), leases=False, options=None):
+        args = {**FAULTS, "raft.checkpoint-entries": 1500, **(chaos_test.LEASES if leases else {}), **(options or {})}
         self.shards = Shards(shards, nodes, args=args, metrics=True).start()
-        super().__init__(folder, seed, nodes, cluster=self.shards.clusters[0])
+        super().__init__(folder, seed, nodes, leases=leases, cluster=self.shards.clusters[0])
         # Each migration may shift a time to live by the difference of two clocks.
         self.settings |= {"sharded": True, "skew_ms": SKEW_MS, "expiry_slack_ms": 30 + 6 * SKEW_MS}
-        self.nemesis = Nemeses(self.shards.clusters, random.Random(f"{seed}-nemesis"),
-                               {**self.settings, "members_changed": self.publish_ports}, faults,
+        self.nemesis = Nemeses(self.shards.clusters, random.Random(f"{seed}-nemesis"), self.nemesis_settings(), faults,
                                [*without, "restored-backup"])
         self.mover = Mover(self.shards, random.Random(f"{seed}-mover"))
 
@@ -103,6 +106,7 @@ class ShardedRun(chaos_test.Run):
         self.await_rest()
         self.read_back()
         self.check_history()
+        self.check_strikes()
 
     def await_rest(self):
         def rests(server):
@@ -132,4 +136,5 @@ def test_shards_are_linearizable_while_slots_migrate(tmp_path, seed):
 @pytest.mark.soak
 def test_a_long_run_is_linearizable_while_slots_migrate(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
-    ShardedRun(tmp_path, seed, option.shards, option.nodes, **chaos_test.chosen_faults(option)).check(option.seconds)
+    chosen = chaos_test.chosen_faults(option)
+    ShardedRun(tmp_path, seed, option.shards, option.nodes, leases=option.leases, **chosen).check(option.seconds)

@@ -1,4 +1,4 @@
-"""Runs three nodes under a mixed load, with six faults at equal intervals and one rolling upgrade (`make soak`).
+"""Runs three nodes under a mixed load, with six evenly spaced faults and a rolling upgrade (`make suite NAME=soak`).
 
 The kill and the upgrade come first. All processes then live to the end, so that a restart cannot hide a leak.
 """

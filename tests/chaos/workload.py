@@ -50,6 +50,7 @@ LIBRARY = f"#!lua name=chaos\nredis.register_function('swap', function(KEYS, ARG
 SCRIPT_SHARE = 0.4  # The share of conditional writes that use a script. The others use a transaction.
 
 BOUNDS_MS = (20, 200, 1000)  # The staleness bounds of weak reads.
+MISDIRECTED_SHARE = 0.2  # The share of a cluster client's writes that go to any node of their shard.
 ANY_SHARE = 0.25  # The share of weak reads that have no staleness bound.
 
 
@@ -67,8 +68,18 @@ def value_text(value):
     return "=" + "".join(chr(b) if 33 <= b <= 126 and b != 37 else f"%{b:02X}" for b in value)
 
 
+def least_life_us(life_ms, slack_ms):
+    """Returns how long a key with this TTL must exist. `slack_ms` is None if the clocks may drift without limit."""
+    return 0 if slack_ms is None else max(0, int(life_ms * 0.9) - slack_ms) * 1000
+
+
 def pick(chance, shares):
     return chance.choices(list(shares), list(shares.values()))[0]
+
+
+def outcome_of(result):
+    """Classifies a result in the history's notation."""
+    return "unknown" if result == "?" else "refused" if result[0] == "!" else "answered"
 
 
 class Recorder:
@@ -85,7 +96,9 @@ class Recorder:
     def write(self, start, key, operation, result):
         end = now_us()
         self.out.write(f"{self.client_id} {start} {'-' if result == '?' else end} {key} {operation} -> {result}\n")
-        kind = "unknown" if result == "?" else "refused" if result[0] == "!" else "answered"
+        self.count(outcome_of(result), end)
+
+    def count(self, kind, end):
         self.counts[kind] += 1
         if kind == "answered":
             bucket = end * BUCKETS_A_SECOND // 1_000_000
@@ -112,8 +125,8 @@ class ChaosClient:
 
     # ---- the connection
 
-    def connect(self, key):
-        """Connects to a node that takes commands for `key`; raises OSError."""
+    def connect(self, key, reads):
+        """Connects to a node that takes commands for `key`, or only reads with `reads`; raises OSError."""
         if self.connection and self.uses_left > 0:
             self.uses_left -= 1
             return
@@ -186,13 +199,15 @@ class ChaosClient:
 
     # ---- the operations
 
+    def epoch(self):
+        return int((time.monotonic() - self.settings["begin"]) / EPOCH_SECONDS)
+
     def step(self):
-        epoch = int((time.monotonic() - self.settings["begin"]) / EPOCH_SECONDS)
         family = pick(self.chance, {name: share for name, (share, _, _) in FAMILIES.items()})
         _, keys, operations = FAMILIES[family]
-        key = f"{family}:{epoch}:{self.chance.randrange(keys)}"
+        key = f"{family}:{self.epoch()}:{self.chance.randrange(keys)}"
         operation = pick(self.chance, operations)
-        self.connect(key)
+        self.connect(key, reads=operation == "GET")
         self.serial += 1
         fresh = f"{self.recorder.client_id}.{self.serial}"
         if family == "bank":
@@ -222,7 +237,7 @@ class ChaosClient:
     def expiring(self, key, fresh, ok):
         life_ms = self.chance.randint(100, 1500)
         slack_ms = self.settings["expiry_slack_ms"]  # None if the clocks may drift too much to decide.
-        early = 0 if slack_ms is None else max(0, int(life_ms * 0.9) - slack_ms) * 1000
+        early = least_life_us(life_ms, slack_ms)
         late_ms = LATE_ALONE_MS if self.settings["alone"] else LATE_MS
         late = 0 if slack_ms is None else (life_ms + slack_ms + late_ms) * 1000
         self.do(key, f"SETPX ={fresh} {early} {late}", ("SET", key, fresh, "PX", life_ms), ok)
@@ -330,7 +345,7 @@ class ClusterClient(ChaosClient):
         self.idle = {}  # Maps ports to (connection, oldest_us).
         self.port = None
 
-    def connect(self, key):
+    def connect(self, key, reads):
         if self.connection:
             self.idle[self.port], self.connection = (self.connection, self.oldest_us), None
         if not self.ranges:
@@ -341,7 +356,7 @@ class ClusterClient(ChaosClient):
         nodes = next((nodes for first, last, *nodes in ranges if first <= key_slot(key) <= last), None)
         if not nodes:
             raise ConnectionError("no node has the slot")
-        any_node = self.chance.random() < self.settings["follower_reads"]
+        any_node = self.chance.random() < (self.settings["follower_reads"] if reads else MISDIRECTED_SHARE)
         self.port = (self.chance.choice(nodes) if any_node else nodes[0])[1]
         self.connection, self.oldest_us = self.idle.pop(self.port, (None, 0))
         if not self.connection or self.chance.random() < 0.01:
@@ -354,17 +369,27 @@ class ClusterClient(ChaosClient):
         return super().result(reply, show)
 
 
+def new_client(client_id, ports, settings):
+    """Returns a client that writes its history into settings["folder"]. `ports` is padded with zeros."""
+    kind = ClusterClient if settings.get("sharded") else ChaosClient
+    return kind(lambda: [port for port in ports[:] if port],
+                Recorder(f"{settings['folder']}/history.{client_id}", client_id),
+                random.Random(f"{settings['seed']}-{client_id}"), settings)
+
+
 def run_threads(process, threads, ports, settings, stop):
-    """Runs the threads of one client process until stop.is_set(). They write their results into settings["folder"]."""
+    """Runs the threads of one client process until stop.is_set().
+
+    settings["roles"], if present, holds one class of listener_workload.py for each client, which then takes its steps.
+    """
     def live(thread):
-        client_id = process * threads + thread + 1
-        recorder = Recorder(f"{settings['folder']}/history.{client_id}", client_id)
-        chance = random.Random(f"{settings['seed']}-{client_id}")
-        kind = ClusterClient if settings.get("sharded") else ChaosClient
-        client = kind(lambda: [port for port in ports[:] if port], recorder, chance, settings)
+        number = process * threads + thread
+        client = new_client(number + 1, ports, settings)
+        recorder, chance = client.recorder, client.chance
+        actor = settings["roles"][number](client, stop) if "roles" in settings else client
         while not stop.is_set():
             try:
-                client.step()
+                actor.step()
                 if settings["pace"]:
                     time.sleep(chance.expovariate(settings["pace"]))
             except OSError:  # nothing was sent

@@ -1,6 +1,6 @@
-"""Builds the image on a base from debootstrap, and runs it and the compose file. `make test-image` runs this file.
+"""Builds the image on a base from debootstrap, and runs it and the compose file (`make suite NAME=image`).
 
-The image compiles Kiwi, with CMAKE_BUILD_TYPE if that is set. With PREBUILT=1, it takes the build under test instead.
+The image compiles the release build. With PREBUILT=1, it takes the build under test instead.
 """
 import json
 import os
@@ -25,7 +25,7 @@ SECRETS = {name: secrets.token_hex(16) for name in ("CLIENT_PASSWORD", "RAFT_SEC
 
 
 def read_yaml(path):
-    import yaml  # `make test` collects this file without the packages of `make test-image`.
+    import yaml  # `make test` collects this file without the packages of `make suite NAME=image`.
     return yaml.safe_load(path.read_text())
 
 
@@ -57,8 +57,6 @@ def podman(tmp_path_factory, services):
     flags = "--pull-never"
     if os.environ.get("PREBUILT"):
         flags += f" --build-context package={debian.package().parent}"
-    elif build_type := os.environ.get("CMAKE_BUILD_TYPE"):
-        flags += f" --build-arg CMAKE_BUILD_TYPE={build_type}"
     run("make", "image", "IMAGE=kiwi", "BASE=localhost/base", f"ARGS={flags}", cwd=paths.ROOT, env=engine.environment)
     with engine:
         yield engine

@@ -1,4 +1,4 @@
-"""Installs the Debian package in a minimal system, which systemd-nspawn boots. `make test-package` runs this file."""
+"""Installs the Debian package in a minimal system, which systemd-nspawn boots (`make suite NAME=package`)."""
 import pathlib
 import re
 import shutil

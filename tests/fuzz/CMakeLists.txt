@@ -5,9 +5,14 @@ target_link_libraries(fuzz_replay PRIVATE kiwi_testing)
 target_precompile_headers(fuzz_replay REUSE_FROM kiwi_test_main)
 
 # Each valid input loads the whole table of options a dozen times.
-if(KIWI_SANITIZE)
-  set(config_fuzz_mutations 3000)
+set(config_fuzz_mutations 3000)
+if(NOT KIWI_SANITIZE)
+  add_test(NAME config_fuzz_long COMMAND config_fuzz ${CMAKE_CURRENT_SOURCE_DIR}/corpus/config_fuzz)
+  set_tests_properties(config_fuzz_long PROPERTIES LABELS slow)
 endif()
+
+# An input may make the fuzzer start another server.
+set(rpc_fuzz_mutations 10000)
 
 add_custom_target(fuzzers)
 file(GLOB sources CONFIGURE_DEPENDS *_fuzz.cc)

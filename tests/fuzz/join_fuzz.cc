@@ -66,7 +66,6 @@ void FuzzRules(const std::vector<NodeView>& views, const std::optional<JoinToken
 }
 
 void Fuzz(std::string_view bytes) {
-  (void)RoundTrip<Request>(bytes);
   (void)RoundTrip<datadir::Identity>(bytes);
   (void)RoundTrip<datadir::DataLabel>(bytes);
   (void)RoundTrip<datadir::ShutdownMarkerState>(bytes);

@@ -37,7 +37,7 @@ class Input {
 
 Message Draw(Input& in, Term term) {
   Message m;
-  constexpr auto kTypes = static_cast<uint8_t>(MessageType::kDiverged);
+  constexpr auto kTypes = static_cast<uint8_t>(kLastMessageType);
   m.type = static_cast<MessageType>(1 + in.Byte() % kTypes);
   const uint8_t bits = in.Byte();
   m.from = 2 + bits % 3;  // 4 is no member

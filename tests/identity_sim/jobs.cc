@@ -91,7 +91,7 @@ Status Jobs::PrepareRecord(Link& link, const Job& job, size_t index, RecoveryPla
   if (start.generation) plan.record.commands = CommandsFor(*start.generation);
   NotePlan(state_, context, index, plan);
   if (Planted(Mutant::kDonorLast))
-    (void)link.Call(plan.initial_members.back().address, Adopt{plan.record});
+    (void)link.Ask(plan.initial_members.back().address, kAdopt, plan.record);
   return {};
 }
 

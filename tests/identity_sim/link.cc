@@ -1,7 +1,7 @@
 #include "identity_sim/link.h"
 
 #include <memory>
-#include <variant>
+#include <utility>
 
 #include "identity_sim/action.h"
 #include "identity_sim/servers.h"
@@ -20,11 +20,11 @@ void Link::Stop() {
   Servers(state_).Disconnect();
 }
 
-Result<std::string> Link::Send(int machine, const Request& request) {
-  static const Status kSilent(StatusCode::kNetwork, "no reply");
+Result<std::string> Link::Deliver(int machine, const Request& request) {
+  static const Status kSilent(StatusCode::kUnknownOutcome, "no reply");
   if (stopped_) return kSilent;
   Servers servers(state_);
-  const bool counts = !std::holds_alternative<Hello>(request);
+  const bool counts = request.method != kHello.name;
   const Slip slip = counts && state_.requests_until_slip-- == 0 ? state_.slip : Slip::kNone;
   if (slip == Slip::kHeal) {
     for (Machine& m : state_.machines) m.cut = cut_ = false;
@@ -39,12 +39,9 @@ Result<std::string> Link::Send(int machine, const Request& request) {
   return reply;
 }
 
-std::vector<Result<std::string>> Link::CallEach(std::span<const Address> addresses,
-                                                const Request& request) {
-  std::vector<Result<std::string>> replies;
-  replies.reserve(addresses.size());
-  for (const Address& address : addresses) replies.push_back(Send(MachineAt(address), request));
-  return replies;
+void Link::Send(const Address& to, const rpc::Spec& method, std::string request,
+                rpc::Done<std::string> done) {
+  done(Deliver(MachineAt(to), {method.name, std::move(request)}));
 }
 
 }  // namespace kiwi::identity::sim

@@ -1,9 +1,7 @@
 // The connections over which kiwi-ctl and the servers send identity requests.
 #pragma once
 
-#include <span>
 #include <string>
-#include <vector>
 
 #include "identity_sim/state.h"
 #include "raft/identity/protocol.h"
@@ -17,8 +15,8 @@ class Link final : public Nodes {
   // Sends from the side of the cut that `cut` names. `sender` is kNobody for kiwi-ctl.
   Link(State& state, bool cut, int sender = kNobody) : state_(state), cut_(cut), sender_(sender) {}
 
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const Request& request) override;
+  void Send(const Address& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override;
   bool Reaches(int machine) const;
   bool cut() const { return cut_; }
   void set_cut(bool cut) { cut_ = cut; }
@@ -26,7 +24,7 @@ class Link final : public Nodes {
   bool stopped() const { return stopped_; }
 
  private:
-  Result<std::string> Send(int machine, const Request& request);
+  Result<std::string> Deliver(int machine, const Request& request);
   void Stop();
 
   State& state_;

@@ -187,7 +187,7 @@ void Operator::Replace(int leader, raft::NodeId id, int machine) {
   link_.set_cut(state_.machines[leader].cut);
   servers_.CommitLearner(leader, *token->membership.Find(id));
   token->membership = own.group();
-  (void)link_.Call(AddressOfMachine(machine), Adopt{*token});
+  (void)link_.Ask(AddressOfMachine(machine), kAdopt, *token);
 }
 
 void Operator::AddShard(int machine) {
@@ -287,7 +287,8 @@ void Operator::Act() {
     case Verb::kReuse: {
       Surveyed outsider{AddressOfMachine(a), servers_.View(a)};
       outsider.view->caller.reset();  // It was bootstrapped elsewhere.
-      (void)servers_.Handle(a, Adopt{*PlanBootstrap({&outsider, 1}, 0, 1, servers_)});
+      (void)servers_.Handle(a,
+                            {kAdopt.name, Encode(*PlanBootstrap({&outsider, 1}, 0, 1, servers_))});
       return;
     }
     case Verb::kClone:

@@ -110,7 +110,7 @@ Status CommitJob(State& state, Link& link, JobContext context) {
   const Job& job = shared->job;
   // A revision may come after the first runner has finished.
   for (const JobPart& part : std::span(job.parts).first(job.revision == 0 ? 1 : job.parts.size()))
-    KIWI_RETURN_IF_ERROR(link.Call(part.nodes.front(), StoreJob{Encode(job)}).status());
+    KIWI_RETURN_IF_ERROR(link.Ask(part.nodes.front(), kStoreJob, job).status());
   return {};
 }
 

@@ -215,7 +215,7 @@ Status RecoverRun::Stage(size_t index, bool fenced) {
   SlotSet unsaved;
   state_.upload = Assemble(index, &unsaved);
   JobPart& part = context_.job.parts[index];
-  KIWI_ASSIGN_OR_RETURN(part.request.staged, link_.Call(part.nodes.front(), WriteStaged{}));
+  KIWI_ASSIGN_OR_RETURN(part.request.staged, link_.Ask(part.nodes.front(), kWriteStaged));
   // Without a name, the runner fences its shard and then asks for the file.
   if (!fenced && unsaved.Overlaps(context_.slots[index].held) && !Planted(Mutant::kMergedTooEarly))
     part.request.staged.clear();

@@ -101,25 +101,25 @@ Condition Servers::DescribeDisk(int machine) {
 
 Result<std::string> Servers::Handle(int machine, const Request& request) {
   Drive& d = drive(machine);
-  if (const auto* const adopt = std::get_if<Adopt>(&request)) {
-    KIWI_RETURN_IF_ERROR(Take(machine, adopt->token));
-  } else if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
+  if (const auto token = request.As(kAdopt)) {
+    KIWI_RETURN_IF_ERROR(Take(machine, *token));
+  } else if (const auto fence = request.As(kFence)) {
     if (fence->IsStaleFor(View(machine)))
       return Status(StatusCode::kInvalidArgument, "the node belongs to a later generation");
     Fence(machine, fence->successor);
-  } else if (std::holds_alternative<StageOwn>(request)) {
+  } else if (request.As(kStageOwn)) {
     if (d.log.index == 0) return Status(StatusCode::kInvalidArgument, "no data");
     d.staged = d.log;
     return NameOfFile(d.log);
-  } else if (const auto* const store = std::get_if<StoreJob>(&request)) {
-    KIWI_RETURN_IF_ERROR(Jobs(state_).Accept(machine, Decode<Job>(store->job).value()));
-  } else if (std::holds_alternative<WriteStaged>(request)) {
+  } else if (const auto job = request.As(kStoreJob)) {
+    KIWI_RETURN_IF_ERROR(Jobs(state_).Accept(machine, *job));
+  } else if (request.As(kWriteStaged)) {
     d.staged = state_.upload;
     return NameOfFile(*d.staged);
   } else {
     return Encode(View(machine));
   }
-  return std::string();
+  return Encode(rpc::Nothing());
 }
 
 void Servers::Wipe(int machine) {

@@ -52,9 +52,9 @@ int Shards::Route(int machine, ShardId id) {
     const raft::Membership& group = *log(other).membership;
     const shards::ShardInfo* const entry = log(knower).shard->directory.Find(group.shard);
     if (entry == nullptr || entry->generation <= group.generation) return false;
-    (void)servers_.Handle(other, Fence{{.cluster_id = group.cluster_id,
-                                        .shard = group.shard,
-                                        .generation = entry->generation}});
+    (void)servers_.Handle(other, {kFence.name, Encode(Fence{{.cluster_id = group.cluster_id,
+                                                             .shard = group.shard,
+                                                             .generation = entry->generation}})});
     return true;
   };
   const shards::ShardInfo* const listed = log(machine).shard->directory.Find(id);

@@ -206,6 +206,18 @@ struct Generation {
   bool informed = false;            // A node that takes part has the shard's newest entry.
 };
 
+struct Request {
+  std::string_view method;
+  std::string bytes;
+
+  // Returns nullopt if this is a call of another method.
+  template <typename Body, typename Reply>
+  std::optional<Body> As(const rpc::Method<Body, Reply>& row) const {
+    return method == row.name ? std::optional(Decode<Body>(bytes).value()) : std::nullopt;
+  }
+  static auto Fields(auto& r) { return std::tie(r.method, r.bytes); }
+};
+
 // A request that is still on its way, although its sender has given up.
 struct LateRequest {
   int machine = kNobody;

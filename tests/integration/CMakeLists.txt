@@ -2,4 +2,4 @@
 # feature_level.cc, and the command table gets one more command.
 kiwi_server_executable(kiwi-server-next next_build.cc ${PROJECT_SOURCE_DIR}/src/server/tables.cc)
 target_compile_definitions(kiwi-server-next PRIVATE KIWI_NEXT_BUILD)
-target_precompile_headers(kiwi-server-next REUSE_FROM kiwi_base_hot)
+target_precompile_headers(kiwi-server-next REUSE_FROM kiwi_base)

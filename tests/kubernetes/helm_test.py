@@ -166,14 +166,14 @@ def kubelet_of(api, folder, ipv6=False):
 def test_the_manifests_belong_to_this_chart():
     text = manifests.FILE.read_text()
     body = text[text.index("---"):]
-    assert text == manifests.header(body) + body, "run `make manifests`"
+    assert text == manifests.header(body) + body, "run `make docs NAME=manifests`"
 
 
 @soak
 def test_the_chart_passes_lint_and_renders_the_manifests():
     for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING},{ARCHIVE}", "cache=true,shards=2"):
         subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
-    assert manifests.FILE.read_text() == manifests.render(), "run `make manifests`"
+    assert manifests.FILE.read_text() == manifests.render(), "run `make docs NAME=manifests`"
 
 
 @soak
@@ -221,6 +221,15 @@ def test_the_api_server_admits_the_pods_of_a_variant(plane, name, values):
     create_job(api, "kiwi-backup")
     wait_until("three servers and both jobs are admitted", lambda: len(api.list("Pod")) == 5, SECONDS, 0.5)
     assert len(api.list("ServiceMonitor")) == ("serviceMonitor" in values)
+
+
+@soak
+def test_the_service_of_the_clients_can_prefer_their_zone(plane):
+    api = plane.namespace("zones")
+    for values, expected in (("replicas=3", None), ("service.trafficDistribution=PreferClose", "PreferClose")):
+        succeeded(helm_set(api, values))
+        assert api.get("Service", "kiwi")["spec"].get("trafficDistribution") == expected
+    assert "trafficDistribution" not in api.get("Service", "kiwi-nodes")["spec"]
 
 
 @soak

@@ -1,7 +1,7 @@
 """Tests the alerts of docs/alerts/kiwi.yml, with recorded series and against a real cluster.
 
-`make alerts` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the repair. This
-takes minutes, because the unchanged rules wait before they fire.
+`make suite NAME=alerts` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the
+repair. This takes minutes, because the unchanged rules wait before they fire.
 """
 import contextlib
 import re

@@ -1,6 +1,7 @@
 """Decodes one OTLP request per line of input with OpenTelemetry's own schema, and lists the spans by id.
 
-An unknown field or a wrong type is an error. `make otlp` runs this with a Python that has opentelemetry-proto.
+An unknown field or a wrong type is an error. `make suite NAME=otlp` runs this with a Python that has
+opentelemetry-proto.
 """
 import base64
 import json

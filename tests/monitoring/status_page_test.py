@@ -1,4 +1,4 @@
-"""The status page. `make status-page` runs the test that needs a browser, which also takes a screenshot."""
+"""The status page. `make suite NAME=status-page` runs the test that needs a browser, which also takes a screenshot."""
 import base64
 import os
 import re
@@ -90,7 +90,7 @@ class Page:
 
 @pytest.fixture
 def page():
-    # Only `make status-page` installs Selenium.
+    # Only `make suite NAME=status-page` installs Selenium.
     from selenium import webdriver
     from selenium.webdriver.chrome.service import Service
     options = webdriver.ChromeOptions()

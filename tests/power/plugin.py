@@ -1,4 +1,4 @@
-"""The option and the summary of `make power`."""
+"""The option and the summary of `make suite NAME=power`."""
 import collections
 
 PROPERTY = "power"  # A test records its labels, its cuts by model, and its processor seconds.

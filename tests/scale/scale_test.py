@@ -1,4 +1,4 @@
-"""Keeps `make scale` working, with a few megabytes."""
+"""Keeps `make suite NAME=scale` working, with a few megabytes."""
 import contextlib
 import os
 import pathlib

@@ -2,13 +2,13 @@
 function(kiwi_simulator name)
   set(node ${PROJECT_SOURCE_DIR}/src/raft/node)
   add_executable(${name} ${ARGN} ${node}/entry_codec.cc ${node}/poison_tracker.cc ${node}/proposal.cc
-                 ${node}/proposal_tracker.cc)
+                 ${node}/proposal_tracker.cc ${node}/read_lease.cc)
   kiwi_add_sources(${name} ${CMAKE_CURRENT_SOURCE_DIR})
   kiwi_add_sources(${name} ${PROJECT_SOURCE_DIR}/src/raft/core)
   target_include_directories(${name} PRIVATE ${PROJECT_SOURCE_DIR}/tests)
   target_compile_definitions(${name} PRIVATE KIWI_RAFT_INVARIANTS)
   target_link_libraries(${name} PRIVATE kiwi_base)
-  target_precompile_headers(${name} REUSE_FROM kiwi_base_hot)
+  target_precompile_headers(${name} REUSE_FROM kiwi_base)
 endfunction()
 
 kiwi_simulator(kiwi-sim main.cc)

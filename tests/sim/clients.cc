@@ -149,6 +149,7 @@ void Simulation::TraceOp(const char* what, const Node& node, size_t op) {
 
 void Simulation::OnReadStates(Node& node, const raft::Ready& ready) {
   for (const raft::ReadState& state : ready.read_states) {
+    if (node.lease_tokens.erase(state.token) != 0) continue;
     const auto it = node.reads_by_token.find(state.token);
     if (it == node.reads_by_token.end()) throw Violation("reads: an answer to an unknown token");
     node.reads.push_back(it->second);
@@ -156,6 +157,7 @@ void Simulation::OnReadStates(Node& node, const raft::Ready& ready) {
     node.reads_by_token.erase(it);
   }
   for (uint64_t token : ready.read_tokens_dropped) {
+    if (node.lease_tokens.erase(token) != 0) continue;
     const auto it = node.reads_by_token.find(token);
     if (it == node.reads_by_token.end()) throw Violation("reads: an unknown token is dropped");
     ++report_.reads_dropped;

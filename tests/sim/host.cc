@@ -47,21 +47,27 @@ void Simulation::DrawTiming(Node& node, raft::CoreOptions* options) {
   // Rounding must not take the clock beyond its limit.
   const double tick_us = exact_us * 100 / (100 + drift);
   node.tick_us = static_cast<Time>(drift > 0 ? std::ceil(tick_us) : tick_us);
+  node.tick_ns = options->tick_ms * 1'000'000;
+  node.hold_ticks_max = 2 + raft::kReadLeaseMsMax * 1000 / options->shortest_tick_us();
   node.election_us = node.tick_us * options->election_ticks;
 }
 
-// A lease is wrong as soon as the others could elect a leader, even if they do not try. A node that
-// is down cannot vote, and neither can the new log of an emptied one.
-void Simulation::CheckLeaseIsPromised(const Node& leader) const {
-  if (!leader.raw->LeaseReadAllowed()) return;
+// Returns true if a quorum would vote for nobody now. `leader` is taken not to. A node that is down
+// cannot vote, and neither can the new log of an emptied one.
+bool Simulation::IsPromised(const raft::Membership& conf, NodeId leader) const {
   const auto promised = [&](NodeId id) {
-    if (id == leader.id || id > nodes_.size()) return raft::Vote::kGranted;
+    if (id == leader || id > nodes_.size()) return raft::Vote::kGranted;
     const Node& node = *nodes_[id - 1];
     const bool silent =
         !node.up || node.log_id > 1 || raft::NodeInvariants::KeepsPromise(*node.raw);
     return silent ? raft::Vote::kGranted : raft::Vote::kRejected;
   };
-  if (raft::QuorumVote(leader.raw->membership(), promised) != raft::VoteResult::kWon)
+  return raft::QuorumVote(conf, promised) == raft::VoteResult::kWon;
+}
+
+// A lease is wrong as soon as the others could elect a leader, even if they do not try.
+void Simulation::CheckLeaseIsPromised(const Node& leader) const {
+  if (leader.raw->LeaseReadAllowed() && !IsPromised(leader.raw->membership(), leader.id))
     throw Violation("lease: that of node " + std::to_string(leader.id) + " outlasts the promises");
 }
 
@@ -105,7 +111,10 @@ void Simulation::StartNode(Node& node) {
   }
   if (!raw.ok()) throw Violation("restart: " + raw.status().ToString());
   node.raw = std::move(*raw);
-  node.raw->SetLeaseReads(options.random_seed % 2 == 0);
+  node.raw->SetLeaseReads(profile_.read_leases || options.random_seed % 2 == 0);
+  node.lease = std::make_unique<raft::ReadLease>();
+  node.lease->MarkAll(node.raw->last_index());
+  node.lease_tokens.clear();
   StartProposer(node);
   node.log->SetSlow(slow_reads_);
   node.fetch_scheduled = false;
@@ -187,6 +196,7 @@ void Simulation::TickNode(Node& node, uint32_t count) {
   if (!node.up || node.missed_ticks > 0 || healing_) return;
   CheckLeaseIsPromised(node);
   if (random_.OneIn(2)) ProbeLease(node);
+  TickLeases(node);
 }
 
 void Simulation::CatchUp(Node& node) {
@@ -226,6 +236,9 @@ void Simulation::AfterStep(Node& node) {
     }
   }
   node.role = role;
+  newest_commit_ = std::max(newest_commit_, node.raw->commit_index());
+  node.lease->Update(*node.raw, node.machine.applied);
+  CheckHolders();
   if (profile_.lazy_pump && Rare(3)) {
     if (!node.pump_scheduled) {
       node.pump_scheduled = true;
@@ -255,6 +268,7 @@ void Simulation::OnFetched(Node& node) {
 void Simulation::Pump(Node& node) {
   while (node.up && node.raw->HasReady()) {
     Ready ready = node.raw->TakeReady();
+    MarkEntries(node, ready);
     OnReadStates(node, ready);
     CheckHandedOut(node, ready);
     node.proposer->OnReady(ready);
@@ -420,6 +434,8 @@ void Simulation::ApplySome(Node& node) {
     ApplyOne(node, entry);
     if (CrashPoint(node, &report_.crash_in_apply)) return;
   }
+  node.lease->Update(*node.raw, node.machine.applied);
+  CheckHolders();
   ServeReads(node);
   if (!node.to_apply.empty() && !node.apply_scheduled) {
     node.apply_scheduled = true;
@@ -436,6 +452,7 @@ void Simulation::ApplyOne(Node& node, const Entry& entry) {
   Require(invariants_.OnApplied(node.id, node.raw->term(), entry, node.machine.applied));
   node.machine.Apply(entry, node.proposer->Apply(entry));
   CheckDigest(node);
+  if (node.machine.applied > newest_.applied) newest_ = node.machine;
   if (entry.type == raft::EntryType::kConfChange) {
     auto change = raft::DecodeConfChange(entry.bytes());
     if (!change.ok()) throw Violation("a membership change does not decode");

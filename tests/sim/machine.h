@@ -8,6 +8,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/hash.h"
@@ -29,6 +30,10 @@ struct Record {
     uint32_t value = 0;  // Each value is written once, so it also identifies the write.
     uint16_t key = 0;
     uint16_t padding = 0;
+
+    // These effects show only in Machine::View. The replicated clock is the log index.
+    uint64_t ttl() const { return value % 3 == 0 ? 1 + value % 4 : 0; }
+    bool global() const { return value % 11 == 0; }  // like a change of a user
   };
 
   Origin origin;
@@ -55,6 +60,14 @@ struct Machine {
   raft::Term applied_term = 0;
   uint64_t digest = 0;
   std::array<uint64_t, kKeys> values{};
+  std::array<raft::LogIndex, kKeys> expiries{};  // 0: never
+  uint64_t global = 0;
+
+  bool Expired(size_t key, raft::LogIndex now) const {
+    return expiries[key] != 0 && expiries[key] <= now;
+  }
+  // Returns everything on which a read of the key depends.
+  auto View(size_t key) const { return std::tuple(values[key], Expired(key, applied), global); }
 
   // Applies the entry by running `writes`, which a proposing node takes from its proposals.
   void Apply(const raft::Entry& entry, const std::vector<Record::Write>& writes) {
@@ -63,6 +76,8 @@ struct Machine {
     digest = Hash64(entry.bytes(), digest ^ entry.index ^ (entry.term << 32));
     for (const Record::Write& write : writes) {
       values[write.key] = write.value;
+      expiries[write.key] = write.ttl() != 0 ? entry.index + write.ttl() : 0;
+      if (write.global()) global = write.value;
       digest = digest * 31 + write.value;
     }
   }

@@ -55,7 +55,12 @@ void Simulation::Nemesis() {
       if (profile_.partitions) Partition();
       break;
     case 6:
-      if (profile_.partitions) {
+      if (profile_.read_leases && random_.OneIn(2)) {
+        ++report_.clogged_types;
+        const bool leads = node.up && node.raw->role() == Role::kLeader;
+        node.lost_type = leads ? raft::MessageType::kHeartbeatResponse : raft::MessageType::kAppend;
+        node.lost_until = now_ + random_.Below(400000);
+      } else if (profile_.partitions) {
         ++report_.clogged_links;
         for (int i = 0; i < 3; ++i) {
           clogged_[{1 + random_.Below(nodes_.size()), 1 + random_.Below(nodes_.size())}] =

@@ -20,13 +20,11 @@ class PoisonSimulation {
  public:
   PoisonSimulation(uint64_t seed, PoisonCounts* counts) : random_(seed), counts_(*counts) {
     nodes_.resize(1 + random_.Below(4));
-    const uint64_t level = random_.OneIn(2) ? raft::kPoisonDropLevel : raft::kBaseFeatureLevel;
     for (size_t i = 0; i < nodes_.size(); ++i) {
       nodes_[i].id = i + 1;
       const bool learner = i > 0 && random_.OneIn(4);
       (learner ? membership_.learners : membership_.voters).push_back(i + 1);
       membership_.members.emplace_back().id = i + 1;
-      membership_.members.back().feature_level = level;
     }
     for (uint64_t& rarity : rarities_) rarity = random_.OneIn(2) ? 40 : 4000;
     harmless_ = random_.OneIn(6);
@@ -318,7 +316,7 @@ class PoisonSimulation {
     }
     if (leader.tracker.seen() != log_.size()) return;
     if (verdict.obstacle.empty()) {
-      NoteProven(hold.position, verdict.drops_later);
+      NoteProven(hold.position);
       ++counts_.skipped;
     } else {
       if (harmless_ || !verdict.ahead.empty() ||
@@ -328,13 +326,12 @@ class PoisonSimulation {
       ++counts_.consented;
     }
     LogEntry next;
-    next.entry.data =
-        raft::MakePoisonSkip(hold.position, verdict.obstacle.empty() && verdict.drops_later);
+    next.entry.data = raft::MakePoisonSkip(hold.position, /*drops_later=*/verdict.obstacle.empty());
     Append(std::move(next));
   }
 
   // Checks and records an automatic skip, whose entry is the next in the log.
-  void NoteProven(RecordPosition position, bool drops_later) {
+  void NoteProven(RecordPosition position) {
     if (harmless_) throw Violation("poison: a harmless record is skipped");
     if (finished_.lower_bound(position) != finished_.end())
       throw Violation("poison: a finished record is skipped without consent");
@@ -343,8 +340,6 @@ class PoisonSimulation {
       if (skip && skip->position < position && position.index < skip->drop_end)
         throw Violation("poison: a queued record causes another outage");
     }
-    if (drops_later != (membership_.FeatureLevel() >= raft::kPoisonDropLevel))
-      throw Violation("poison: a skip does not match the feature level");
     proven_.insert(position);
   }
 

@@ -76,8 +76,9 @@ namespace kiwi::sim {
   X(forwards_resent, 500)           \
   X(forwards_duplicate, 100)        \
   X(forwards_on_old_connection, 70) \
-  X(forwards_to_reelected, 70)      \
+  X(forwards_to_reelected, 30)      \
   X(forwards_outlived_term, 5)      \
+  X(forwards_of_laggards, 40)       \
   X(forwards_under_snapshot, 40)    \
   X(forwarding_broken, 1000)        \
   X(refusals_believed, 1000)        \
@@ -86,6 +87,10 @@ namespace kiwi::sim {
   X(reads_by_index, 300)            \
   X(reads_by_lease, 100)            \
   X(reads_by_follower, 50)          \
+  X(reads_by_holder, 1000)          \
+  X(holder_reads_marked, 10000)     \
+  X(commits_held, 50)               \
+  X(clogged_types, 20)              \
   X(reads_dropped, 50)              \
   X(stepped_down_without_quorum, 20)
 

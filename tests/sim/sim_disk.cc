@@ -32,6 +32,8 @@ std::string EncodeBatch(const DiskBatch& b) {
     PutFixed(&out, b.snapshot_state->applied);
     PutFixed(&out, b.snapshot_state->digest);
     for (uint64_t v : b.snapshot_state->values) PutFixed(&out, v);
+    for (uint64_t v : b.snapshot_state->expiries) PutFixed(&out, v);
+    PutFixed(&out, b.snapshot_state->global);
   }
   if (b.checkpoint) Put(&out, *b.checkpoint);
   PutVarint(&out, b.compact_to);
@@ -56,9 +58,10 @@ bool DecodeBatch(std::string_view in, DiskBatch* b) {
         !GetFixed(&in, &state.digest)) {
       return false;
     }
-    for (uint64_t& v : state.values) {
-      if (!GetFixed(&in, &v)) return false;
-    }
+    const auto get = [&in](uint64_t& v) { return GetFixed(&in, &v); };
+    if (!std::ranges::all_of(state.values, get) || !std::ranges::all_of(state.expiries, get) ||
+        !get(state.global))
+      return false;
     b->snapshot_state = std::make_shared<const Machine>(state);
   }
   if ((flags & kHasCheckpoint) && !Get(&in, &b->checkpoint.emplace())) return false;

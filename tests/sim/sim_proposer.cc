@@ -76,14 +76,29 @@ std::vector<raft::Proposal*> SimProposer::TakeDraft() {
   if (queue_.size() > 1 && parts_.random->OneIn(4)) std::swap(queue_.front(), queue_.back());
   std::vector<raft::Proposal*> draft;
   for (; !queue_.empty() && draft.size() < kDraftProposalsMax; queue_.pop_front()) {
-    if (tracker_.MayAppend(*queue_.front())) {
-      draft.push_back(queue_.front());
-    } else {
+    SimProposal& proposal = Own(queue_.front());
+    if (!tracker_.MayAppend(proposal)) {
       ++parts_.report->forwards_outlived_term;
-      Finish(Own(queue_.front()), WriteResult::kFailed);
+      Finish(proposal, WriteResult::kFailed);
+    } else if (proposal.remote() && IsOfLaggard(proposal)) {
+      ++parts_.report->forwards_of_laggards;
+      Finish(proposal, WriteResult::kFailed, raft::ProposalError::kBehind);
+    } else {
+      draft.push_back(&proposal);
     }
   }
   return draft;
+}
+
+bool SimProposer::IsOfLaggard(const SimProposal& proposal) const {
+  const raft::NodeId sender = proposal.record.origin.node;
+  if (parts_.core->NeedsSnapshot(sender, proposal.sender_commit)) return true;
+  for (const raft::Core::PeerProgress& peer : parts_.core->GetProgress()) {
+    if (peer.id == sender && peer.state == "snapshot" &&
+        peer.pending_snapshot > proposal.sender_commit)
+      throw Violation("proposals: a write is accepted although a snapshot will hide its outcome");
+  }
+  return false;
 }
 
 bool SimProposer::Append() {
@@ -121,14 +136,15 @@ void SimProposer::Forward() {
     Own(proposal).attempt = {.stage = Stage::kForwarded,
                              .term = tracker_.term(),
                              .leader = tracker_.leader(),
-                             .sequence = sequence};
+                             .sequence = sequence,
+                             .commit = parts_.core->commit_index()};
   }
   parts_.report->forwards += numbered.size();
-  tracker_.OnForwarded(numbered);
+  tracker_.OnForwarded(numbered, parts_.core->commit_index());
 }
 
 bool SimProposer::Send(std::span<const raft::SequencedProposal> proposals) {
-  ForwardMessage message{.term = tracker_.term()};
+  ForwardMessage message{.term = tracker_.term(), .commit = parts_.core->commit_index()};
   for (const auto& [sequence, proposal] : proposals) {
     message.records.push_back({.origin = {.node = static_cast<uint16_t>(parts_.core->id()),
                                           .run_id = run_id_,
@@ -207,10 +223,11 @@ void SimProposer::OnSnapshotInstalled(const raft::SnapshotMeta& meta) {
       Finish(Own(proposal), WriteResult::kUnknown);
   }
   Outcomes outcomes;
-  tracker_.OnInstallingSnapshot(meta.term, &outcomes);
+  tracker_.OnInstallingSnapshot(meta.term, meta.index, &outcomes);
   parts_.report->forwards_under_snapshot += outcomes.unknown.size();
   Settle(outcomes, [&](const Attempt& attempt) {
-    return attempt.stage == Stage::kForwarded && attempt.term <= meta.term;
+    return attempt.stage == Stage::kForwarded && attempt.term <= meta.term &&
+           attempt.commit < meta.index;
   });
 }
 
@@ -230,11 +247,14 @@ void SimProposer::OnForward(const ForwardMessage& message, bool overloaded) {
     parts_.report->forwards_to_reelected += tracker_.leads() && message.term < tracker_.term();
     SimProposal& proposal = Open(record);
     proposal.forwarded_for = message.term;
+    proposal.sender_commit = message.commit;
     proposal.wants_retry = false;
     if (verdict == Verdict::kNotLeader) {
       Finish(proposal, WriteResult::kFailed);
     } else if (overloaded) {
-      Finish(proposal, WriteResult::kFailed, /*worth_retrying=*/parts_.random->OneIn(2));
+      Finish(proposal, WriteResult::kFailed,
+             parts_.random->OneIn(2) ? raft::ProposalError::kShutdown
+                                     : raft::ProposalError::kOutOfMemory);
     } else {
       queue_.push_back(&proposal);
     }
@@ -243,10 +263,11 @@ void SimProposer::OnForward(const ForwardMessage& message, bool overloaded) {
 
 void SimProposer::OnRefusal(const Refusal& refusal) {
   if (refusal.origin.run_id != run_id_) return;
-  raft::Proposal* const proposal = tracker_.OnRefused(refusal.origin.sequence);
+  raft::Proposal* const proposal = tracker_.OnRefused(refusal.origin.sequence, refusal.error);
   ++(proposal == nullptr ? parts_.report->refusals_ignored : parts_.report->refusals_believed);
   if (proposal == nullptr) return;
-  refusal.worth_retrying ? Retry({proposal}) : Finish(Own(proposal), WriteResult::kFailed);
+  refusal.error != raft::ProposalError::kOutOfMemory ? Retry({proposal})
+                                                     : Finish(Own(proposal), WriteResult::kFailed);
 }
 
 void SimProposer::OnLinkDown(raft::NodeId peer) {
@@ -316,7 +337,7 @@ void SimProposer::Retry(const std::vector<raft::Proposal*>& lost) {
   }
 }
 
-void SimProposer::Finish(SimProposal& proposal, WriteResult result, bool worth_retrying) {
+void SimProposer::Finish(SimProposal& proposal, WriteResult result, raft::ProposalError error) {
   proposal.attempt.stage = Stage::kFinished;
   std::erase(open_, &proposal);
   const auto& [origin, write] = proposal.record;
@@ -325,7 +346,7 @@ void SimProposer::Finish(SimProposal& proposal, WriteResult result, bool worth_r
     parts_.finish(write.value, result);
   } else if (result == WriteResult::kFailed) {
     parts_.ledger->OnRefused(write.value, origin.sequence);
-    parts_.refuse({.origin = origin, .worth_retrying = worth_retrying});
+    parts_.refuse({.origin = origin, .error = error});
   }
 }
 

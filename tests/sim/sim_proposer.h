@@ -26,12 +26,13 @@ namespace kiwi::sim {
 
 struct ForwardMessage {
   raft::Term term = 0;
+  raft::LogIndex commit = 0;
   std::vector<Record> records;
 };
 
 struct Refusal {
   Record::Origin origin;
-  bool worth_retrying = false;
+  raft::ProposalError error = raft::ProposalError::kNotLeader;
 };
 
 enum class WriteResult : uint8_t { kAcknowledged, kFailed, kUnknown };
@@ -90,8 +91,9 @@ class SimProposer {
     Stage stage = Stage::kQueued;
     raft::Term term = 0;
     raft::LogIndex index = 0;             // set for an appended write
-    raft::NodeId leader = raft::kNoNode;  // set for a forwarded write, like the next two
+    raft::NodeId leader = raft::kNoNode;  // set for a forwarded write, like the next three
     uint64_t sequence = 0;
+    raft::LogIndex commit = 0;
     bool link_broke = false;
     std::optional<int64_t> doubt_since_us;
 
@@ -110,6 +112,7 @@ class SimProposer {
 
     Record record;
     raft::Term forwarded_for = 0;
+    raft::LogIndex sender_commit = 0;
     bool wants_retry = true;
     Attempt attempt;
   };
@@ -120,6 +123,7 @@ class SimProposer {
   SimProposal& Open(const Record& record);
   void NoteLeader();
   std::vector<raft::Proposal*> TakeDraft();
+  bool IsOfLaggard(const SimProposal& proposal) const;
   bool Append();
   void Forward();
   bool Send(std::span<const raft::SequencedProposal> proposals);
@@ -128,7 +132,8 @@ class SimProposer {
   // returns true.
   void Settle(const Outcomes& outcomes, FunctionRef<bool(const Attempt&)> may_be_unknown);
   void Retry(const std::vector<raft::Proposal*>& lost);
-  void Finish(SimProposal& proposal, WriteResult result, bool worth_retrying = true);
+  void Finish(SimProposal& proposal, WriteResult result,
+              raft::ProposalError error = raft::ProposalError::kNotLeader);
   void ForbidTracked(FunctionRef<bool(const Attempt&)> forbidden, const char* violation) const;
 
   const uint16_t run_id_;

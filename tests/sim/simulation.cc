@@ -50,6 +50,7 @@ Profile DrawProfile(Random* random) {
   p.lazy_pump = percent(50);
   p.leader_wait_us = between(20000, percent(50) ? 100000 : 1000000);
   p.fragile_connections = percent(50);
+  p.read_leases = p.core.check_quorum && percent(50);
   return p;
 }
 
@@ -221,6 +222,11 @@ Time Simulation::DrawDelay() {
 void Simulation::SendFrom(Node& node, Message message) {
   ++report_.messages;
   CheckPromise(node, message);
+  if (message.type == raft::MessageType::kAppendResponse) message.awaits_commit = random_.OneIn(2);
+  // The host may drop such a notice, expecting an append to take its place.
+  if (message.type == raft::MessageType::kCommit && !message.awaits_commit && Rare(3)) return;
+  const Node* const to = Find(message.to);
+  if (to != nullptr && message.type == to->lost_type && to->lost_until > now_ && !healing_) return;
   MachinePtr state;
   if (message.type == raft::MessageType::kSnapshot) {
     ++report_.snapshots_sent;

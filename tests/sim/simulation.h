@@ -5,6 +5,7 @@
 //   nemesis.cc     faults, membership, checkpoints    clients.cc     the workload
 //   liveness.cc    the healed phase at the end        forwarding.cc  forwarded writes
 //   damage.cc      disks that lose synced data        emptied.cc     members with a new log
+//   leases.cc      followers' read leases
 #pragma once
 
 #include <cstdint>
@@ -21,6 +22,7 @@
 #include "base/random.h"
 #include "raft/core/core.h"
 #include "raft/core/invariants.h"
+#include "raft/node/read_lease.h"
 #include "sim/history.h"
 #include "sim/machine.h"
 #include "sim/report.h"
@@ -68,6 +70,7 @@ struct Profile {
   bool lazy_pump = true;
   Time leader_wait_us = 100000;      // An attempt may be in doubt for twice this time.
   bool fragile_connections = false;  // Connections that forward writes break often.
+  bool read_leases = false;
 };
 
 Profile DrawProfile(Random* random);
@@ -118,6 +121,8 @@ class Simulation {
     uint32_t run_id = 0;
     uint64_t log_id = 1;  // disk id; changes when the disk is emptied
     Time tick_us = 0;
+    int64_t tick_ns = 0;  // a tick on its own clock
+    uint32_t hold_ticks_max = 0;
     Time election_us = 0;  // its shortest election timeout
     Time paused_until = 0;
     uint32_t missed_ticks = 0;
@@ -144,6 +149,12 @@ class Simulation {
     MachinePtr checkpoint;
     std::unordered_map<uint64_t, WaitingRead> reads_by_token;
     std::vector<WaitingRead> reads;
+    std::unique_ptr<raft::ReadLease> lease;
+    std::set<uint64_t> lease_tokens;
+    LogIndex quorum_watched = 0;  // as leader: an uncommitted index that a quorum has
+    uint32_t quorum_waits = 0;    // and the ticks since
+    raft::MessageType lost_type = raft::MessageType::kAppend;  // Only these do not reach the node.
+    Time lost_until = 0;
     std::unique_ptr<SimProposer> proposer;
     std::map<uint32_t, WaitingWrite> writes;  // by written value
     std::map<NodeId, uint32_t> dialed;        // the current connection to each peer
@@ -222,6 +233,7 @@ class Simulation {
   Node& AddNode();
   void StartNode(Node& node);
   void DrawTiming(Node& node, raft::CoreOptions* options);
+  bool IsPromised(const raft::Membership& conf, NodeId leader) const;
   void CheckLeaseIsPromised(const Node& leader) const;
   void CheckLeasesEnded(const Node& leader) const;
   void RestartNow(Node& node);
@@ -259,6 +271,16 @@ class Simulation {
   void ForgetClients(Node& node);
   Node* PickUp();
   Node* PickLeader();
+
+  // leases.cc
+  int64_t OwnClockNs(const Node& node) const;
+  bool HoldsLease(const Node& node) const;
+  void TickLeases(Node& node);
+  void CheckHoldsEnd(Node& leader);
+  void MarkEntries(Node& node, const raft::Ready& ready);
+  bool ReadsLocally(const Node& node, size_t key);
+  void CheckHolders();
+  void CheckGrantor(const Node& holder) const;
 
   // forwarding.cc
   void StartProposer(Node& node);
@@ -347,6 +369,8 @@ class Simulation {
   History history_;
   raft::ClusterInvariants invariants_;
   std::vector<uint64_t> digests_;  // after each index, from 1
+  Machine newest_;                 // the most advanced state that any node has had
+  LogIndex newest_commit_ = 0;
   NodeId transfer_target_ = raft::kNoNode;
   Time transfer_deadline_ = 0;
   // Whether a cut link drops the messages in flight.

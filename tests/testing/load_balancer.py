@@ -27,10 +27,11 @@ class LoadBalancer:
     """HAProxy on `port`, which a `with` block starts and stops. The servers need metrics ports without TLS.
 
     With the algorithm "roundrobin", connections go to the servers in the given order. Without `closes_sessions`, a
-    server that fails its health check keeps its connections.
+    server that fails its health check keeps its connections. With `prefers_first`, the first server is the one in
+    HAProxy's own zone.
     """
 
-    def __init__(self, servers, algorithm=None, closes_sessions=True):
+    def __init__(self, servers, algorithm=None, closes_sessions=True, prefers_first=False):
         self.servers, self.port, self._status_port = servers, free_port(), free_port()
         text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
         text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
@@ -41,8 +42,11 @@ class LoadBalancer:
             text = re.sub(r"balance \w+", f"balance {algorithm}", text)
         if not closes_sessions:
             text = text.replace(" on-marked-down shutdown-sessions", "")
-        self._text = text + "".join(f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}\n"
-                                    for each in servers)
+        lines = [f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}" for each in servers]
+        if prefers_first:
+            recipe = re.search(r"^```text\n(.*? backup\n)```$", GUIDE.read_text(), re.S | re.M)[1]
+            lines = [re.sub(r"  server node(\d) \S+", lambda server: lines[int(server[1]) - 1], recipe)]
+        self._text = text + "\n".join(lines) + "\n"
         self._process = None
 
     def __enter__(self):

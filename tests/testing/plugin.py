@@ -9,6 +9,7 @@ import resource
 import shutil
 import signal
 import threading
+import zlib
 
 import pytest
 
@@ -22,6 +23,7 @@ from testing.shards import Shards
 SUPERVISOR = pytest.StashKey[Supervisor]()
 FAILED = pytest.StashKey[bool]()
 CELLS = 100
+ROTATION_SLICES = 10
 
 
 def pytest_addoption(parser):
@@ -30,6 +32,8 @@ def pytest_addoption(parser):
     add("--seed", type=int, help="the seed of randomized tests (default: a new one for each test)")
     add("--fail-on-skip", action="store_true", help="treat a skipped test or module as a failure")
     add("--soak", action="store_true", help="run the tests marked soak instead of the others")
+    add("--rotation", type=int, help="do not count this slice of the repetitions as slow; any number names a slice")
+    add("--repetitions", action="store_true", help="do not count any repetition as slow")
     add("--encrypt", action="store_true", help="encrypt the data of all servers, and keep rotating their keys")
     add("--probe", action="store_true", help="run the prober in all tests, although it disturbs some")
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
@@ -38,7 +42,6 @@ def pytest_addoption(parser):
     add("--megabytes", type=int, default=50, help="the size of the data, in the tests that can vary it")
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
-    add("--older-server", type=pathlib.Path, help="an earlier release of kiwi-server for the rolling upgrade")
     add("--suites", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
     add("--cells", type=int, default=CELLS, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
@@ -57,7 +60,28 @@ def pytest_configure(config):
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 16384)), hard))
 
 
+def is_repetition(item):
+    """Returns true if a parameter differs from the value that a marker `representative` gives it."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    for marker in item.iter_markers("representative"):
+        for name, value in marker.kwargs.items():
+            if name not in parameters:
+                raise pytest.UsageError(f"{item.nodeid} has no parameter {name}")
+            if parameters[name] != value:
+                return True
+    return False
+
+
+def mark_repetitions_slow(items, rotation):
+    for item in filter(is_repetition, items):
+        if rotation is None or (zlib.crc32(item.nodeid.encode()) + rotation) % ROTATION_SLICES != 0:
+            item.add_marker(pytest.mark.slow)
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
+    if not config.option.repetitions:
+        mark_repetitions_slow(items, config.option.rotation)
     unwanted = [item for item in items if bool(item.get_closest_marker("soak")) != config.option.soak]
     config.hook.pytest_deselected(items=unwanted)
     items[:] = [item for item in items if item not in unwanted]

@@ -1,5 +1,6 @@
 """The harness turns a run red for every kind of failure that it promises to notice."""
 import os
+import re
 import subprocess
 import sys
 from xml.etree import ElementTree
@@ -67,6 +68,15 @@ def test_overlap(name):
     assert "alone" not in running or running == {"alone"}
 '''
 
+REPEATED_TEST = '''
+import pytest
+
+@pytest.mark.representative(size=7)
+@pytest.mark.parametrize("size", range(100))
+def test_one(size):
+    pass
+'''
+
 
 @pytest.fixture
 def run_pytest(tmp_path):
@@ -122,3 +132,12 @@ def test_a_skip_fails_on_request(run_pytest, source):
 def test_an_exclusive_test_runs_alone(run_pytest):
     result = run_pytest(OVERLAPPING_TESTS, "-n", "2")
     assert result.returncode == pytest.ExitCode.OK, result
+
+
+def test_repetitions_are_slow_except_for_the_slice_of_a_rotation(run_pytest):
+    def selected(*arguments):
+        result = run_pytest(REPEATED_TEST, "--collect-only", "-q", "-m", "not slow", *arguments)
+        return set(re.findall(r"test_one\[(\d+)]", result.stdout))
+    assert selected() == {"7"}
+    first, second = selected("--rotation=1870"), selected("--rotation=1871")
+    assert first & second == {"7"} and len(first) > 1 and len(second) > 1

@@ -18,17 +18,21 @@ from testing.wait import wait_until
 PROCESS_SECONDS = 120  # A process gets this long to start or to exit.
 # The replies to PING of a server that has loaded its data, with a quorum and without one.
 LOADED = ("PONG", "LOADING no-quorum: ", "LOADING reads-stalled: ")
-FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |CHECK failed|terminate called|"
-                          r"(crashed|hung) while applying the log")
+FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |"
+                          r":\d+: check failed: |terminate called|(crashed|hung) while applying the log")
 PLANTED_POISON = "fault injected kind=poison"
-POISON_REPORT = re.compile(r".*(while applying the log|fault.poison has planted|an instance of .std::bad_alloc).*")
+POISON_REPORT = re.compile(r".*(while applying the log|fault.poison has planted|terminate called: std::bad_alloc).*")
 DIVERGENCE_ALARM = re.compile(r"divergence detected")
 PLANTED_DIVERGENCE = re.compile(r"fault injected .*kind\W+divergence")
 
 # For tests that only want to avoid the disk. The cache mode would otherwise evict.
 NO_DISK = {"storage.backend": "memory", "maxmemory": 0, "maxmemory-policy": "noeviction"}
 # These options enable FAULT.INJECT. The file layer keeps unsynced data in memory, so kill() acts as a power cut.
+# A cache with these options keeps 2 MB of its log for an absent member.
+SHORT_LOG = {"raft.log-max-bytes": "4mb", "raft.checkpoint-bytes": "1mb", "raft.max-entry-bytes": "1mb"}
 FAULTS = {"fault.enabled": "yes", "fault.file-layer": "yes"}
+# A command that waits for an entry must then apply it by itself.
+LONE_WORKER = {"runtime.storage-threads-max": 1, "runtime.storage-reserve": "no", "runtime.storage-substitutes-max": 0}
 # With this option, a client keeps its connection when the outcome of its write is unknown.
 REPORT_UNKNOWN = {"network.unknown-outcome": "error"}
 # These pools have room for a long reader, for the applier that waits for it, and for the commands of the test.
@@ -72,7 +76,7 @@ class Supervisor:
                 text = POISON_REPORT.sub("", text)
             if report := FATAL_REPORT.search(text) or (not planted and DIVERGENCE_ALARM.search(text)):
                 start = text.rfind("\n", 0, report.start()) + 1
-                failures.append(f"{log.name} has a fatal report:\n{text[start:start + 4000]}")
+                failures.append(f"{log.name} has a fatal report: {text[start:start + 4000]}")
         return failures
 
 
@@ -99,6 +103,7 @@ class Server:
         self.args = dict(args or {})
         self.binary = binary or paths.kiwi_server()
         self.port = port or free_port()
+        self.launcher = []  # The words before the command line of each start. They must exec the server.
         self.process = None
         self.paused = False
         self.failures = []
@@ -161,8 +166,9 @@ class Server:
         self._reap()
         self._expected_codes, self._was_ready = set(), False
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command or self.command_line(), stdin=subprocess.DEVNULL, stdout=log,
-                                            stderr=log, pass_fds=pass_fds, start_new_session=True)
+            self.process = subprocess.Popen([*self.launcher, *(command or self.command_line())],
+                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=pass_fds,
+                                            start_new_session=True)
         if wait:
             self.wait_ready()
         return self
@@ -314,6 +320,15 @@ class Server:
         """Returns the user and system time of the server, and of its children that have ended."""
         fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+    def wake_ups(self):
+        """Returns the voluntary context switches of each running thread, by its id."""
+        counts = {}
+        for task in pathlib.Path(f"/proc/{self.process.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
+                counts[task.name] = int(re.search(r"\bvoluntary_ctxt_switches:\s+(\d+)",
+                                                  (task / "status").read_text())[1])
+        return counts
 
     def forget_peak(self):
         pathlib.Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")

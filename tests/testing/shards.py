@@ -173,6 +173,17 @@ class Shards:
         assert newest["state"] == "success", newest["message"]
         self.await_agreement()
 
+    def hold_migration(self, slot, phase):
+        """Begins to move a slot from the first shard to the second, and holds the migration in the phase."""
+        source = self.leader(0)
+        # A late change of the directory would wait for all stripes, and hold up the copy if a test holds one.
+        wait_until("the directory has all addresses",
+                   lambda: all(node["port"] for shard in shard_status(source)["shards"] for node in shard["nodes"]))
+        ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
+        ok(self.admin(*migrate_command(self.leader(1), slot, slot)))
+        await_migration(source, phase)
+        ok(source.command("DBSIZE"))  # It waits for the stripes, so the slot states have followed the phase.
+
     def await_agreement(self, seconds=60):
         """Waits until all running nodes name the same shards, members and slots, and each shard's leader.
 

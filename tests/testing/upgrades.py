@@ -1,10 +1,14 @@
 """Replaces the build of running nodes.
 
-The newer build is kiwi-server-next, which is one feature level ahead and knows one more command, NEXTSET
-(tests/integration/next_build.cc).
+The newer build is kiwi-server-next, which is one feature level ahead (tests/integration/next_build.cc). Its command
+NEXTSET needs that level, and APPENDLEVEL appends the level at which it is applied to a string.
 """
 from testing import paths
 from testing.resp import info
+from testing.wait import wait_until
+
+HOLD = "raft.feature-level-max"
+LEVEL = 2  # The level of kiwi-server.
 
 
 def next_build():
@@ -27,3 +31,15 @@ def restart_with(server, binary):
     server.stop()
     server.binary = binary
     server.start()
+
+
+def unpin(server):
+    """Restarts a server with the newer build, and lets it offer that build's level."""
+    server.args.pop(HOLD, None)
+    restart_with(server, next_build())
+
+
+def finalize_upgrade(server):
+    """Unpins the last server of a cluster, and waits for the higher level."""
+    unpin(server)
+    wait_until("the level rises", lambda: feature_level(server) == LEVEL + 1)

@@ -2,13 +2,17 @@
 import time
 
 
-def wait_until(what, condition, seconds=60.0, pause=0.01):
-    """Returns the first true value of condition(). Raises a TimeoutError that names `what` after `seconds`."""
-    deadline = time.monotonic() + seconds
+def wait_until(what, condition, seconds=60.0, pause=None):
+    """Returns the first true value of condition(). Raises a TimeoutError that names `what` after `seconds`.
+
+    The default pause grows from 10 to 50 ms, because polling through a long wait takes processor time from other tests.
+    """
+    begin = time.monotonic()
     while not (value := condition()):
-        if time.monotonic() > deadline:
+        waited = time.monotonic() - begin
+        if waited > seconds:
             raise TimeoutError(f"after {seconds} s: {what}")
-        time.sleep(pause)
+        time.sleep(min(max(waited / 10, 0.01), 0.05) if pause is None else pause)
     return value
 
 

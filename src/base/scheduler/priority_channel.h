@@ -103,7 +103,7 @@ class PriorityChannel {
   // regular worker is idle.
   void WaitForUrgentWork(int timeout_ms);
   // Wakes up to n sleeping workers. Pushing a kWorkerOnly task does this automatically. For kAny
-  // tasks, producers must call it if inline execution is off or too slow. Costs one atomic load if
+  // tasks, producers must call it if inline execution is too slow. Costs one atomic load if
   // no worker is asleep.
   void WakeWorkers(int n);
   void WakeReserve();

@@ -14,6 +14,10 @@ namespace {
 constexpr double kLoadRelief = 0.25;
 constexpr double kThroughputTolerance = 0.03;  // A smaller loss counts as the same throughput.
 constexpr int kMaxPatience = 16;
+// How long to wait after growing a pool before judging whether that helped. The pool does not grow
+// again until then.
+constexpr int64_t kEvaluateAfterMs = 300;
+constexpr int64_t kMaxCooldownFactor = 16;  // The longest cooldown, as a multiple of the first.
 
 }  // namespace
 
@@ -26,7 +30,8 @@ std::string_view ResizeCauseName(ResizeCause cause) {
 bool PoolScaler::WantsToGrow(const PoolInput& in) const {
   if (in.pressure != Pressure::kHigh || evaluating_ || in.threads >= options_.max) return false;
   const int64_t since = high_since_ms_ < 0 ? in.now_ms : high_since_ms_;
-  return in.now_ms >= cooldown_until_ms_ && in.now_ms - since >= options_.grow_sustain_ms;
+  return (in.stalled || in.now_ms >= cooldown_until_ms_) &&
+         in.now_ms - since >= options_.grow_sustain_ms;
 }
 
 int PoolScaler::Evaluate(const PoolInput& in) {
@@ -83,7 +88,7 @@ int PoolScaler::Grow(const PoolInput& in) {
 
 int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   ResizeRecord& growth = history_.back();
-  if (in.now_ms - growth.at_ms < options_.evaluate_after_ms) return in.threads;
+  if (in.now_ms - growth.at_ms < kEvaluateAfterMs) return in.threads;
   evaluating_ = false;
   growth.throughput_after = ThroughputSinceMark(in);
   const double gain = options_.min_gain * (growth.to - growth.from) / growth.from;
@@ -94,13 +99,13 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   // The growth also counts as a success if the load has dropped since, whatever the reason.
   const bool relieved = in.pressure == Pressure::kLow ||
                         (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
-  if (faster || relieved) {
+  if (faster || relieved || in.stalled) {
     next_cooldown_ms_ = 0;
     return in.threads;
   }
-  next_cooldown_ms_ = next_cooldown_ms_ == 0
-                          ? options_.cooldown_ms
-                          : std::min(2 * next_cooldown_ms_, options_.cooldown_max_ms);
+  next_cooldown_ms_ = next_cooldown_ms_ == 0 ? options_.cooldown_ms
+                                             : std::min(2 * next_cooldown_ms_,
+                                                        kMaxCooldownFactor * options_.cooldown_ms);
   cooldown_until_ms_ = in.now_ms + next_cooldown_ms_;
   const int back = std::clamp(growth.from, options_.min, options_.max);
   return back < in.threads ? Change(in, back, ResizeCause::kFailedGrowth) : in.threads;
@@ -207,6 +212,7 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
   in.pressure = PressureOf(
       in.load, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
   in.may_shrink = in.pressure == Pressure::kLow;
+  in.stalled = o.storage_stalled_ms >= kEvaluateAfterMs;
   return in;
 }
 

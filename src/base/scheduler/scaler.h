@@ -30,15 +30,11 @@ struct PoolScalerOptions {
   int64_t grow_sustain_ms = 50;
   // How long the load must stay low before the pool shrinks, and between two shrinks.
   int64_t shrink_sustain_ms = 2000;
-  // How long to wait after growing the pool before judging whether that helped. The pool does not
-  // grow again until then.
-  int64_t evaluate_after_ms = 300;
   // Growing the pool counts as a success if throughput rises by at least this fraction of the
   // growth: with 0.25, by 25 % for a second thread, and by 5 % for a sixth.
   double min_gain = 0.25;
-  // The pause after a failed growth. It doubles with each further failure, up to cooldown_max_ms.
+  // The pause after a failed growth. Each further failure doubles it, up to 16 times this value.
   int64_t cooldown_ms = 10'000;
-  int64_t cooldown_max_ms = 160'000;
 };
 
 enum class Pressure : uint8_t { kLow, kBetween, kHigh };
@@ -49,8 +45,10 @@ struct PoolInput {
   Pressure pressure = Pressure::kBetween;
   double load = 0;             // Relative load; 1 is the threshold for growing.
   uint64_t commands_done = 0;  // Total since startup.
-  bool may_grow = true;        // False during backpressure, or if the other pool must grow first.
-  bool may_shrink = false;     // the load is low enough for fewer threads
+  // Tasks wait, and none finishes. Throughput then says nothing about the number of threads.
+  bool stalled = false;
+  bool may_grow = true;     // False during backpressure, or if the other pool must grow first.
+  bool may_shrink = false;  // the load is low enough for fewer threads
 };
 
 enum class ResizeCause : uint8_t { kBounds, kHighPressure, kLowPressure, kFailedGrowth };
@@ -169,6 +167,7 @@ struct Observation {
   int storage_threads = 0;
   size_t storage_queued = 0;
   int64_t response_us = 0;
+  int64_t storage_stalled_ms = 0;  // For how long tasks have been queued while none has finished.
   // Totals since the start.
   uint64_t backpressure_events = 0;
   uint64_t commands_done = 0;

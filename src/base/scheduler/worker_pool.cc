@@ -15,7 +15,7 @@ namespace kiwi::scheduler {
 namespace {
 
 // An idle worker checks for work this often, as a safety net for lost wake-ups.
-constexpr int kIdlePollMs = 100;
+constexpr int kIdlePollMs = 500;
 constexpr uint64_t kThreadCacheNs = 1'000'000'000;
 
 // Written only by its own thread, and read by any. Aligned to avoid false sharing.
@@ -59,6 +59,7 @@ struct WorkerPool::Impl {
   std::atomic<int> wanted{0};
   // Extra threads, beyond `wanted`, that stand in for workers in a LongWait. Written under `mu`.
   std::atomic<int> substitutes{0};
+  std::atomic<int> substitutes_max{LongWait::kSubstitutesMax};
   std::atomic<int> alive{0};
   std::atomic<bool> stopped{false};
 
@@ -152,7 +153,7 @@ Status WorkerPool::Impl::StartWorker() {
 bool WorkerPool::Impl::AddSubstitute() {
   Reap();
   MutexLock lock(mu);
-  if (stopped || substitutes >= LongWait::kSubstitutesMax) return false;
+  if (stopped || substitutes >= substitutes_max) return false;
   // Start a new thread, unless a surplus one has not exited yet and can serve as the substitute.
   if (alive <= wanted + substitutes && !StartWorker().ok()) return false;
   ++substitutes;
@@ -167,17 +168,14 @@ void WorkerPool::Impl::DropSubstitute() {
 }
 
 WorkerPool::LongWait::LongWait() {
-  if (lacks_substitute()) added_ = Impl::has_substitute = Impl::current->AddSubstitute();
+  if (Impl::current == nullptr || Impl::has_substitute) return;
+  added_ = Impl::has_substitute = Impl::current->AddSubstitute();
 }
 
 WorkerPool::LongWait::~LongWait() {
   if (!added_) return;
   Impl::has_substitute = false;
   Impl::current->DropSubstitute();
-}
-
-bool WorkerPool::LongWait::lacks_substitute() const {
-  return Impl::current != nullptr && !Impl::has_substitute;
 }
 
 // Joins the threads that have exited.
@@ -275,6 +273,8 @@ void WorkerPool::Stop() {
   impl_->JoinReserve();
   impl_->Reap();
 }
+
+void WorkerPool::SetSubstitutesMax(int substitutes) { impl_->substitutes_max = substitutes; }
 
 int WorkerPool::size() const { return impl_->wanted; }
 int WorkerPool::alive() const { return impl_->alive; }

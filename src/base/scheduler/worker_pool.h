@@ -29,6 +29,7 @@ class WorkerPool {
  public:
   // Marks a scope in which the calling thread waits for another machine or a background job. If the
   // thread is a worker, its pool runs a substitute for the duration of the scope. Scopes may nest.
+  // The waits of base/runtime do this by themselves.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool
@@ -37,9 +38,6 @@ class WorkerPool {
     ~LongWait();
     LongWait(const LongWait&) = delete;
     LongWait& operator=(const LongWait&) = delete;
-
-    // Returns true if the thread is a worker and no substitute could be started for it.
-    bool lacks_substitute() const;
 
    private:
     bool added_ = false;
@@ -59,6 +57,8 @@ class WorkerPool {
   // Starts or stops the reserve worker, which is initially off. Any thread may call this, including
   // the reserve worker. Stopping does not block: the worker exits after its current task.
   void SetReserve(bool on);
+  // Lowers the limit of LongWait::kSubstitutesMax, so that tests can wait without a substitute.
+  void SetSubstitutesMax(int substitutes);
   // Stops all threads after their current tasks, and leaves queued tasks in the channel. Must not
   // be called from a worker. Idempotent.
   void Stop();

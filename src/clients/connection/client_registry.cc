@@ -120,8 +120,7 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
 }
 
 uint64_t ClientRegistry::RandomFirstId() {
-  constexpr uint64_t kLowest = uint64_t{1} << 40;  // Nodes of version 0.9 count from 1.
-  return kLowest + Random(EntropySeed()).Below(uint64_t{1} << 52);
+  return 1 + Random(EntropySeed()).Below(uint64_t{1} << 52);
 }
 
 std::shared_ptr<ClientRecord> ClientRegistry::Add(ClientEndpoint endpoint, CloseFn close) {

@@ -107,7 +107,7 @@ config::Rows ClientRows(ClientOptions& o) {
           "Close clients with too many unsent replies. For each class (normal, replica, pubsub): "
           "hard limit, soft limit, and seconds allowed above the soft limit; 0: no limit."),
       Bytes("network.reply-backlog-bytes", &o.reply_backlog_bytes, "1mb", 1024, kUnbounded,
-            kMutable,
+            kMutable | kTestOnly,
             "Stop executing commands of a connection while it has more unsent replies than this."),
       Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
            "How to answer a client if this node cannot determine whether its write took effect. "

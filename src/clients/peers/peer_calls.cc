@@ -1,145 +1,150 @@
 #include "clients/peers/peer_calls.h"
 
-#include <utility>
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
+#include <tuple>
 
 #include "base/fields.h"
+#include "base/log.h"
 
 namespace kiwi::peers {
 namespace {
 
-constexpr int64_t kTimeoutCheckMs = 100;
-// A longer answer takes the bulk lane, so that it does not delay forwarded writes.
-constexpr size_t kShortAnswerBytes = 64 << 10;
+// A node sends this whenever it opens a stream.
+constexpr rpc::Notice<rpc::Nothing> kGreeting("peers.greeting");
+// A longer reply takes the bulk lane, so that it does not delay forwarded writes.
+constexpr size_t kShortReplyBytes = 64 << 10;
+
+// Precedes the bytes of a request or a reply.
+struct Envelope {
+  uint64_t id = 0;                    // 0 for a notice.
+  std::string_view method = {};       // Empty in a reply.
+  StatusCode code = StatusCode::kOk;  // Unless it is kOk, the error's message follows.
+
+  static auto Fields(auto& e) { return std::tie(e.id, e.method, e.code); }
+};
+
+void WarnIgnored(raft::NodeId from, std::string_view why) {
+  static LogLimiter limiter(10'000);
+  if (limiter.Due()) KIWI_LOG(kWarn, "ignored a message of a node from={} error=\"{}\"", from, why);
+}
 
 }  // namespace
 
-uint64_t Outcome::Sum() const {
-  uint64_t sum = 0;
-  for (const auto& [node, answer] : answers) sum += answer.number;
-  return sum;
+std::string NameNodes(const std::set<raft::NodeId>& nodes) {
+  return fmt::format("node{} {}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "));
 }
 
-std::string Outcome::NameSilent() const {
-  std::string ids;
-  for (const raft::NodeId node : silent) ids += (ids.empty() ? "" : ", ") + std::to_string(node);
-  return (silent.size() == 1 ? "node " : "nodes ") + ids;
-}
-
-Status PeerCalls::Start(raft::SnapshotWire* wire) {
-  wire_ = wire;
-  return thread_.Start("kiwi-peers", kTimeoutCheckMs, [this] {
-    const int64_t now_ns = clock_->MonotonicNs();
-    GiveUp([now_ns](raft::NodeId, int64_t deadline_ns) { return deadline_ns <= now_ns; });
-  });
-}
-
-void PeerCalls::Stop() {
-  {
+PeerCalls::PeerCalls(raft::NodeId self, bool acts_as_one, runtime::Runtime* runtime)
+    : self_(self), acts_as_one_(acts_as_one), runtime_(*runtime) {
+  Serve(kPing, [] {});
+  Serve(kGreeting, [this](raft::NodeId from, rpc::Nothing) {
     MutexLock lock(mu_);
-    stopped_ = true;
-  }
-  thread_.Stop();
-  GiveUp([](raft::NodeId, int64_t) { return true; });
+    greeted_.insert(from);
+  });
+  runtime_.OnStop(runtime::Phase::kAfterDrain, [this] { GiveUp(raft::kNoNode); });
 }
 
-// --- asking ---
+// --- calling ---
 
-std::shared_ptr<Call> PeerCalls::Ask(std::string_view request, int64_t timeout_ms) {
-  auto call = std::make_shared<Call>();
-  const int64_t now_ns = clock_->MonotonicNs();
-  MutexLock lock(mu_);
-  const std::string payload = Encode(++last_id_).append(request);
-  for (const raft::NodeId peer : others_) {
-    // A greeting shows that the peer runs, even if this node cannot connect to it.
-    if (not_running_.contains(peer) && !greeted_.contains(peer)) continue;
-    int64_t deadline_ns = now_ns;
-    if (!stopped_ && greeted_.contains(peer) && wire_->Send(peer, kCallKind, payload).ok())
-      deadline_ns =
-          asked_since_ns_.try_emplace(peer, now_ns).first->second + timeout_ms * 1'000'000;
-    if (deadline_ns > now_ns) {
-      call->deadlines_ns_[peer] = deadline_ns;
-    } else {
-      call->outcome_.silent.insert(peer);
+Status PeerCalls::Transmit(raft::NodeId to, uint64_t id, const rpc::Spec& method,
+                           std::string_view request) {
+  return wire_->Send(to, method.Is(rpc::kBulk) ? kRpcKind | raft::kServiceBulk : kRpcKind,
+                     Encode(Envelope{id, method.name}).append(request));
+}
+
+void PeerCalls::Send(const raft::NodeId& to, const rpc::Spec& method, std::string request,
+                     rpc::Done<std::string> done) {
+  Status sent(StatusCode::kNetwork, "this node is shutting down");
+  if (MutexLock lock(mu_); !thread_.stopping()) {
+    const uint64_t id = ++last_id_;
+    if (sent = Transmit(to, id, method, request); sent.ok()) {
+      const runtime::Timer timeout = runtime_.In(method.timeout, [this, id, to] {
+        Finish(id, to, Status(StatusCode::kUnknownOutcome, "the node did not answer in time"));
+      });
+      calls_[id] = {to, timeout, std::move(done)};
+      return;
     }
   }
-  if (!call->deadlines_ns_.empty()) calls_[last_id_] = call;
-  return call;
+  done(sent);
 }
 
-bool PeerCalls::Await(Call& call, std::function<void()> on_end) {
+std::map<raft::NodeId, std::optional<runtime::Duration>> PeerCalls::BeginRound(
+    runtime::Duration timeout) {
+  const int64_t now_ns = runtime_.NowNs();
+  std::map<raft::NodeId, std::optional<runtime::Duration>> members;
   MutexLock lock(mu_);
-  if (call.deadlines_ns_.empty()) return false;
-  call.on_end_ = std::move(on_end);
-  return true;
+  for (const raft::NodeId peer : others_) {
+    // A greeting shows that the peer runs, even if this node cannot connect to it.
+    if (greeted_.contains(peer)) {
+      const int64_t since_ns = asked_since_ns_.try_emplace(peer, now_ns).first->second;
+      members[peer] = timeout - runtime::Duration(now_ns - since_ns);
+    } else if (!not_running_.contains(peer)) {
+      members[peer] = std::nullopt;
+    }
+  }
+  return members;
 }
 
-void PeerCalls::OnAnswer(raft::NodeId from, std::string_view payload) {
-  uint64_t id = 0;
-  std::optional<Answer> answer;
-  if (!Get(&payload, &id) || !Get(&payload, &answer)) return;  // The call will time out.
-  std::function<void()> on_end;
+void PeerCalls::Finish(uint64_t id, raft::NodeId peer, Result<std::string> result) {
+  OpenCall call;
+  {
+    MutexLock lock(mu_);
+    const auto found = calls_.find(id);
+    if (found == calls_.end() || found->second.peer != peer) return;
+    call = std::move(calls_.extract(found).mapped());
+  }
+  runtime_.Cancel(call.timeout);
+  call.done(std::move(result));
+}
+
+void PeerCalls::GiveUp(raft::NodeId peer) {
+  std::map<uint64_t, raft::NodeId> lost;
+  {
+    MutexLock lock(mu_);
+    for (const auto& [id, call] : calls_) {
+      if (peer == raft::kNoNode || call.peer == peer) lost[id] = call.peer;
+    }
+  }
+  for (const auto& [id, callee] : lost)
+    Finish(id, callee, Status(StatusCode::kUnknownOutcome, "the connection has ended"));
+}
+
+std::set<raft::NodeId> PeerCalls::connected() const {
+  MutexLock lock(mu_);
+  return up_;
+}
+
+// --- receiving ---
+
+void PeerCalls::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string payload) {
+  std::string_view rest = payload;
+  Envelope envelope;
+  if ((kind & ~(raft::kServiceReply | raft::kServiceBulk)) != kRpcKind || !Get(&rest, &envelope))
+    return WarnIgnored(from, "it is malformed");
+  const std::string method(envelope.method);
+  payload.erase(0, payload.size() - rest.size());
+  if ((kind & raft::kServiceReply) == 0) {
+    return Dispatch(method, from, std::move(payload),
+                    std::bind_front(&PeerCalls::Respond, this, from, envelope.id));
+  }
   {
     MutexLock lock(mu_);
     asked_since_ns_.erase(from);
-    const auto found = calls_.find(id);
-    if (found == calls_.end()) return;
-    Call& call = *found->second;
-    call.deadlines_ns_.erase(from);
-    if (!answer) {
-      call.outcome_.silent.insert(from);
-    } else {
-      call.outcome_.silent.erase(from);
-      if (answer->conclusive) {
-        call.deadlines_ns_.clear();
-        call.outcome_.silent.clear();
-      }
-      call.outcome_.answers[from] = *std::move(answer);
-    }
-    if (!call.deadlines_ns_.empty()) return;
-    on_end = std::exchange(call.on_end_, nullptr);
-    calls_.erase(found);
   }
-  if (on_end) on_end();
+  if (envelope.code == StatusCode::kOk) return Finish(envelope.id, from, std::move(payload));
+  Finish(envelope.id, from, Status(FromWireCode(envelope.code), std::move(payload)));
 }
 
-void PeerCalls::GiveUp(FunctionRef<bool(raft::NodeId, int64_t)> gives_up) {
-  std::vector<std::function<void()>> ended;
-  {
-    MutexLock lock(mu_);
-    std::erase_if(calls_, [&](const auto& open) {
-      Call& call = *open.second;
-      std::erase_if(call.deadlines_ns_, [&](const auto& awaited) {
-        if (!gives_up(awaited.first, awaited.second)) return false;
-        call.outcome_.silent.insert(awaited.first);
-        return true;
-      });
-      if (!call.deadlines_ns_.empty()) return false;
-      if (call.on_end_) ended.push_back(std::exchange(call.on_end_, nullptr));
-      return true;
-    });
-  }
-  for (const std::function<void()>& on_end : ended) on_end();
-}
-
-// --- answering ---
-
-// A ping is answered at once, because the transport's thread has processed the earlier messages.
-// Other requests may take too long for that thread, which also carries the heartbeats.
-void PeerCalls::OnRequest(raft::NodeId from, std::string_view payload) {
-  uint64_t id = 0;
-  if (!Get(&payload, &id)) return;
-  if (payload.empty()) return SendAnswer(from, id, Answer());
-  const bool queued = thread_.Post([this, from, id, request = std::string(payload)] {
-    SendAnswer(from, id, callee_(from, request));
-  });
-  if (!queued) SendAnswer(from, id, std::nullopt);
-}
-
-void PeerCalls::SendAnswer(raft::NodeId to, uint64_t id, const std::optional<Answer>& answer) {
-  std::string payload = Encode(id);
-  Put(&payload, answer);
-  const raft::ServiceKind kind = payload.size() > kShortAnswerBytes ? kLongAnswerKind : kAnswerKind;
-  (void)wire_->Send(to, kind, std::move(payload));  // If this fails, the caller times out.
+void PeerCalls::Respond(raft::NodeId to, uint64_t id, const Result<std::string>& result) {
+  const Status& status = result.status();
+  if (id == 0) return status.ok() ? void() : WarnIgnored(to, status.message());
+  std::string payload = Encode(Envelope{.id = id, .code = status.code()});
+  payload += status.ok() ? std::string_view(*result) : status.message();
+  const raft::ServiceKind lane = payload.size() > kShortReplyBytes ? raft::kServiceBulk : 0;
+  // If this fails, the caller sees its stream break, or times out.
+  (void)wire_->Send(to, kRpcKind | raft::kServiceReply | lane, std::move(payload));
 }
 
 // --- peers ---
@@ -150,7 +155,7 @@ void PeerCalls::SetMembers(const raft::Membership& membership) {
   for (const raft::Member& member : membership.members) {
     if (member.id != self_) others_.push_back(member.id);
   }
-  any_ = asks_ && !others_.empty();
+  any_ = acts_as_one_ && !others_.empty();
 }
 
 void PeerCalls::SetNotRunning(raft::NodeId peer, bool not_running) {
@@ -163,29 +168,37 @@ void PeerCalls::SetNotRunning(raft::NodeId peer, bool not_running) {
 }
 
 void PeerCalls::OnPeerUp(raft::NodeId peer) {
-  SetNotRunning(peer, false);
-  // This fails only if the stream has broken again, and the next one gets its own greeting.
-  (void)wire_->Send(peer, kGreetingKind, Encode(self_));
+  {
+    MutexLock lock(mu_);
+    up_.insert(peer);
+    not_running_.erase(peer);
+    asked_since_ns_.erase(peer);
+  }
+  Notify(peer, kGreeting, {});  // If the stream has broken again, the next one gets its own.
+  for (const Watcher& watcher : watchers_) {
+    if (watcher.on_up) watcher.on_up(peer);
+  }
 }
 
 void PeerCalls::OnPeerDown(raft::NodeId peer) {
   {
     MutexLock lock(mu_);
-    asked_since_ns_.erase(peer);
+    up_.erase(peer);
   }
-  GiveUp([peer](raft::NodeId awaited, int64_t) { return awaited == peer; });
+  for (const Watcher& watcher : watchers_) {
+    if (watcher.on_down) watcher.on_down(peer);
+  }
+  GiveUp(peer);
 }
 
 void PeerCalls::OnPeerSilent(raft::NodeId peer) {
-  MutexLock lock(mu_);
-  greeted_.erase(peer);
-}
-
-void PeerCalls::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload) {
-  if (kind == kCallKind) return OnRequest(from, payload);
-  if (kind != kGreetingKind) return OnAnswer(from, payload);
-  MutexLock lock(mu_);
-  greeted_.insert(from);
+  {
+    MutexLock lock(mu_);
+    greeted_.erase(peer);
+  }
+  for (const Watcher& watcher : watchers_) {
+    if (watcher.on_silent) watcher.on_silent(peer);
+  }
 }
 
 }  // namespace kiwi::peers

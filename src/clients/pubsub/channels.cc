@@ -95,12 +95,19 @@ void Channels::RevokeIfForeign(const Channel& channel) const {
 uint64_t Channels::Deliver(SubscriptionKind kind, std::string_view channel,
                            std::string_view message, std::optional<bool> tls) const {
   const bool sharded = kind == SubscriptionKind::kShardChannel;
+  if (!sharded && !has_listeners()) return 0;
+  MutexLock in_order(order_mu_);
   return VisitReceivers(kind, channel, [&](const Channel& subscribed, bool is_pattern) {
     SendToAll(subscribed,
               is_pattern ? EncodeMessage("pmessage", subscribed.name, channel, message)
                          : EncodeMessage(sharded ? "smessage" : "message", {}, channel, message),
               tls);
   });
+}
+
+void Channels::CloseAll() const {
+  for (const auto& queue : FindSubscribers([](std::string_view, bool) { return true; }))
+    queue->End();
 }
 
 uint64_t Channels::Receivers(SubscriptionKind kind, std::string_view channel) const {

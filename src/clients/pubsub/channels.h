@@ -82,6 +82,10 @@ class Channels {
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const KIWI_EXCLUDES(mu_);
   // Returns false if no channel or pattern has a subscriber, so callers need not build messages.
   bool has_listeners() const { return listeners_.load(std::memory_order_relaxed) != 0; }
+  // Also counts shard channels.
+  bool any() const { return has_listeners() || Count(SubscriptionKind::kShardChannel) != 0; }
+  // Disconnects all subscribers, which get no further message. Call PushQueue::Wake afterwards.
+  void CloseAll() const KIWI_EXCLUDES(mu_);
 
   size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the subscribed names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
@@ -118,6 +122,8 @@ class Channels {
   std::atomic<bool> notes_changes_{false};
   std::atomic<bool> changed_{false};
 
+  // Held during a delivery, so that all subscribers see one order. Taken before mu_.
+  mutable Mutex order_mu_;
   mutable SharedMutex mu_;
   std::array<Table, commands::kSubscriptionKinds> tables_ KIWI_GUARDED_BY(mu_);
   std::array<Names, commands::kSubscriptionKinds> changes_ KIWI_GUARDED_BY(mu_);

@@ -67,20 +67,14 @@ void Unsubscribe(Context& ctx) {
   if (names.empty()) ReplyUnsubscribed(ctx, kKind, nullptr);
 }
 
+// Runs without a server if it comes from the log.
 template <Kind kKind>
 void Publish(Context& ctx) {
-  const uint64_t receivers = ctx.server->pubsub->Publish(kKind, ctx.args[1], ctx.args[2]);
+  const uint64_t receivers =
+      ctx.server != nullptr ? ctx.server->pubsub->Publish(kKind, ctx.args[1], ctx.args[2])
+                            : ctx.keyspace.TellPublished(kKind == Kind::kShardChannel, ctx.args[1],
+                                                         ctx.args[2], /*counts=*/true);
   ctx.reply.Integer(static_cast<int64_t>(receivers));
-}
-
-// Applies the internal command `_publish shard|channel <channel> <message> <receivers> <barrier>`.
-void ApplyPublish(Context& ctx) {
-  int64_t receivers = 0;
-  uint64_t barrier = 0;
-  if (!ParseInt64(ctx.args[4], &receivers) || !ParseUint64(ctx.args[5], &barrier))
-    return ctx.reply.Error(kNotInteger);
-  ctx.keyspace.TellPublished(ctx.args[1] == kLoggedShardChannel, ctx.args[2], ctx.args[3], barrier);
-  ctx.reply.Integer(receivers);
 }
 
 template <Kind kKind>
@@ -184,10 +178,6 @@ constexpr CommandSpec kPubsubCommands[] = {
           "O(N) where N is the number of clients subscribed to the receiving shard channel.",
           "Sends a message to all subscribers of a shard channel."},
          {.channels = {1, 1}, .special = Special::kPublish}),
-    Spec(kLoggedPublish, ApplyPublish, 6, kWrite | kInternal | kAllStripes, kNoKeys,
-         {"", "7.0.0", "O(N) where N is the number of receivers",
-          "Delivers a message of a transaction on every node."},
-         {.special = Special::kPublish}),
     Container("pubsub", kPubsubSubcommands, "2.8.0", "A container for commands about channels."),
     Spec("monitor", Monitor, 1, kAdmin | kNoScript | kLoading | kStale | kCheap, kNoKeys,
          {"", "1.0.0", "", "Streams every command that this server executes to the connection."},

@@ -5,7 +5,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/fields.h"
 #include "base/log.h"
 #include "clients/connection/push_queue.h"
 #include "net/resp/reply_writer.h"
@@ -13,14 +12,6 @@
 namespace kiwi::pubsub {
 
 using connection::ClientRecord;
-
-namespace {
-
-constexpr std::string_view kInvalidationChannel = "__redis__:invalidate";
-// Invalidations share the link with forwarded writes, so they are dropped above this backlog.
-constexpr size_t kUnsentInvalidationsMax = size_t{16} << 20;
-// A reader is closed once its invalidations have been lost for this long.
-constexpr int64_t kLossNsMax = 5'000'000'000;
 
 // The default value, without a target, asks for a flush of all targets of the sender's readers.
 struct ForwardedInvalidation {
@@ -30,6 +21,18 @@ struct ForwardedInvalidation {
 
   static auto Fields(auto& i) { return std::tie(i.reader, i.target, i.keys); }
 };
+
+namespace {
+
+constexpr std::string_view kInvalidationChannel = "__redis__:invalidate";
+// Invalidations share the link with forwarded writes, so they are dropped above this backlog.
+constexpr size_t kUnsentInvalidationsMax = size_t{16} << 20;
+// A reader is closed once its invalidations have been lost for this long.
+constexpr int64_t kLossNsMax = 5'000'000'000;
+
+constexpr rpc::Notice<ForwardedInvalidation> kInvalidate("tracking.invalidate");
+// Returns an invalidation, without its keys, to the reader's node.
+constexpr rpc::Notice<ForwardedInvalidation> kTargetGone("tracking.target-gone");
 
 bool IsResp3(const ClientRecord& client) {
   return client.resp_version.load(std::memory_order_relaxed) == 3;
@@ -73,6 +76,15 @@ uint64_t BitOfNode(raft::NodeId node) { return uint64_t{1} << (node % 64); }
 
 }  // namespace
 
+Invalidations::Invalidations(connection::ClientRegistry* registry, peers::PeerCalls* peers,
+                             Clock* clock)
+    : registry_(*registry), peers_(*peers), clock_(clock) {
+  peers_.Serve(kInvalidate, std::bind_front(&Invalidations::OnInvalidation, this));
+  peers_.Serve(kTargetGone, std::bind_front(&Invalidations::OnTargetGone, this));
+  peers_.Watch({.on_down = std::bind_front(&Invalidations::OnPeerDown, this),
+                .on_silent = std::bind_front(&Invalidations::FlushTargetsOf, this)});
+}
+
 // --- the reader's node ---
 
 void Invalidations::Send(ClientRecord& reader, RedirectTarget target,
@@ -88,15 +100,21 @@ void Invalidations::Send(ClientRecord& reader, RedirectTarget target,
     const ForwardedInvalidation message{reader.id, target.id, {keys.begin(), keys.end()}};
     MutexLock lock(mu_);
     std::optional<int64_t>& close_at_ns = close_at_ns_[target.node];
-    sent = Forward(target.node, Encode(message));
+    sent = Forward(target.node, message);
     if (!sent && !close_at_ns) close_at_ns = clock_->MonotonicNs() + kLossNsMax;
   }
   if (!sent) ReportBrokenRedirect(reader, target.id);
 }
 
-bool Invalidations::Forward(raft::NodeId to, std::string payload) {
-  return wire_->Unsent(to, kInvalidationKind) <= kUnsentInvalidationsMax &&
-         wire_->Send(to, kInvalidationKind, std::move(payload)).ok();
+bool Invalidations::Forward(raft::NodeId to, const ForwardedInvalidation& message) {
+  return peers_.unsent(to) <= kUnsentInvalidationsMax && peers_.Notify(to, kInvalidate, message);
+}
+
+void Invalidations::OnTargetGone(const ForwardedInvalidation& message) {
+  const std::shared_ptr<ClientRecord> reader = registry_.Find(message.reader);
+  if (reader != nullptr && std::cmp_equal(reader->tracking_redirect.load(), message.target))
+    ReportBrokenRedirect(*reader, message.target);
+  connection::PushQueue::Wake();
 }
 
 void Invalidations::OnPeerDown(raft::NodeId peer) {
@@ -113,7 +131,7 @@ void Invalidations::Maintain() {
     const auto redirects_there = [node = peer](const ClientRecord& reader) {
       return reader.redirect_node.load(std::memory_order_relaxed) == node;
     };
-    if (Forward(peer, Encode(ForwardedInvalidation()))) {
+    if (Forward(peer, {})) {
       close_at_ns.reset();
       registry_.ForEach([&](ClientRecord& reader) {
         if (redirects_there(reader)) reader.SetFlag(ClientRecord::kRedirectBroken, false);
@@ -152,18 +170,11 @@ void Invalidations::FlushTargetsOf(raft::NodeId peer) const {
   connection::PushQueue::Wake();
 }
 
-void Invalidations::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload) {
-  const std::optional<ForwardedInvalidation> message = Decode<ForwardedInvalidation>(payload);
-  if (!message || message->target == 0) return FlushTargetsOf(from);
-  if (kind == kTargetGoneKind) {
-    const std::shared_ptr<ClientRecord> reader = registry_.Find(message->reader);
-    if (reader != nullptr && std::cmp_equal(reader->tracking_redirect.load(), message->target))
-      ReportBrokenRedirect(*reader, message->target);
-  } else if (!Deliver(message->target, message->keys)) {
-    // If this reply is lost, the reader's next invalidation causes another one.
-    (void)wire_->Send(from, kTargetGoneKind,
-                      Encode(ForwardedInvalidation{message->reader, message->target}));
-  }
+void Invalidations::OnInvalidation(raft::NodeId from, const ForwardedInvalidation& message) {
+  if (message.target == 0) return FlushTargetsOf(from);
+  // If the notice is lost, the reader's next invalidation causes another one.
+  if (!Deliver(message.target, message.keys))
+    peers_.Notify(from, kTargetGone, {message.reader, message.target});
   connection::PushQueue::Wake();
 }
 

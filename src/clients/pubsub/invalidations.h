@@ -17,14 +17,12 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "clients/connection/client_registry.h"
+#include "clients/peers/peer_calls.h"
 #include "raft/core/types.h"
-#include "raft/snapshot/transfer.h"
 
 namespace kiwi::pubsub {
 
-// A request on the service streams between nodes (docs/formats.md), and its reply.
-inline constexpr raft::ServiceKind kInvalidationKind = 22;
-inline constexpr raft::ServiceKind kTargetGoneKind = kInvalidationKind | raft::kServiceReply;
+struct ForwardedInvalidation;
 
 struct RedirectTarget {
   uint64_t id = 0;                    // The client's id, or 0 without REDIRECT.
@@ -35,8 +33,7 @@ struct RedirectTarget {
 class Invalidations {
  public:
   // The arguments must outlive this object.
-  Invalidations(connection::ClientRegistry* registry, Clock* clock)
-      : registry_(*registry), clock_(clock) {}
+  Invalidations(connection::ClientRegistry* registry, peers::PeerCalls* peers, Clock* clock);
 
   // Reports that `keys` have changed. No keys mean that any key may have. Call PushQueue::Wake
   // afterwards.
@@ -49,22 +46,18 @@ class Invalidations {
   // several times a second.
   void Maintain() KIWI_EXCLUDES(mu_);
 
-  // --- peers; these methods never block ---
-  // Sets the transport. Call this before the first peer connects. `wire` must outlive all peers.
-  void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
-  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(mu_);          // The link to `peer` is down.
-  void OnPeerSilent(raft::NodeId peer) { FlushTargetsOf(peer); }  // The link from `peer` is down.
-  void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
-
  private:
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(mu_);
+  void OnInvalidation(raft::NodeId from, const ForwardedInvalidation& message);
+  void OnTargetGone(const ForwardedInvalidation& message);
   // Returns false if this node has no client `id` that can still get messages.
   bool Deliver(uint64_t id, std::span<const std::string_view> keys) const;
-  bool Forward(raft::NodeId to, std::string payload);
+  bool Forward(raft::NodeId to, const ForwardedInvalidation& message);
   void FlushTargetsOf(raft::NodeId peer) const;
 
   connection::ClientRegistry& registry_;
+  peers::PeerCalls& peers_;
   Clock* const clock_;
-  raft::SnapshotWire* wire_ = nullptr;
 
   Mutex mu_;
   // Has an entry for each node to which an invalidation was ever due. The value is set from a

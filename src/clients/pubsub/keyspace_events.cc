@@ -83,12 +83,11 @@ void KeyspaceEvents::OnFieldsExpired(int db, std::string_view key,
                 std::vector<std::string_view>(fields.names.begin(), fields.names.end()));
 }
 
-void KeyspaceEvents::OnPublished(bool sharded, std::string_view channel, std::string_view message,
-                                 uint64_t barrier) {
-  Stage({.kind = sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel,
-         .channel = std::string(channel),
-         .text = std::string(message),
-         .barrier = barrier});
+uint64_t KeyspaceEvents::OnPublished(bool sharded, std::string_view channel,
+                                     std::string_view message, bool counts) {
+  const auto kind = sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel;
+  Stage({.kind = kind, .channel = std::string(channel), .text = std::string(message)});
+  return counts && pubsub_.own_records() ? pubsub_.Receivers(kind, channel) : 0;
 }
 
 void KeyspaceEvents::OnRecordApplied() {
@@ -97,18 +96,19 @@ void KeyspaceEvents::OnRecordApplied() {
 }
 
 void KeyspaceEvents::Stage(Staged message) {
+  constexpr size_t kStagedBytesMax = 16 << 20;
   staged_bytes_ += sizeof(message) + message.channel.size() + message.text.size();
   staged_.push_back(std::move(message));
-  if (staged_bytes_ > HoldbackQueue::kBytesMax) DeliverStaged();
+  if (staged_bytes_ > kStagedBytesMax) DeliverStaged();
 }
 
 void KeyspaceEvents::DeliverStaged() {
   if (staged_.empty()) return;
   for (const Staged& message : std::exchange(staged_, {})) {
-    if (message.barrier) {
-      pubsub_.PublishLogged(message.kind, message.channel, message.text, *message.barrier);
-    } else {
+    if (message.event) {
       channels_.Deliver(message.kind, message.channel, message.text);
+    } else {
+      pubsub_.PublishLogged(message.kind, message.channel, message.text);
     }
   }
   staged_bytes_ = 0;
@@ -180,7 +180,7 @@ void KeyspaceEvents::Deliver(char event_class, std::string channel, std::string_
     channels_.Deliver(SubscriptionKind::kChannel, channel, text);
     if (event_class == 'm') pubsub_.PublishElsewhere(channel, text);
   } else {
-    Stage({.channel = std::move(channel), .text = std::string(text), .barrier = std::nullopt});
+    Stage({.channel = std::move(channel), .text = std::string(text), .event = true});
   }
 }
 

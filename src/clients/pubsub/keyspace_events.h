@@ -4,7 +4,6 @@
 // are sent between nodes.
 #pragma once
 
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -41,13 +40,14 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   void OnCommandDone(const keyspace::Db& db) override;
   size_t EffectBytesMax() const override { return feed_.record_bytes_max(); }
   void OnRecordApplied() override;
+  // The snapshot has skipped entries, and a listener gets all of them or loses its connection.
   void OnContentsReplaced() override {
     feed_.CloseAll();
-    pubsub_.OnSnapshotInstalled();
+    channels_.CloseAll();
   }
   void OnDatabaseChanged(int db) override { next_.OnDatabaseChanged(db); }
-  void OnPublished(bool sharded, std::string_view channel, std::string_view message,
-                   uint64_t barrier) override;
+  uint64_t OnPublished(bool sharded, std::string_view channel, std::string_view message,
+                       bool counts) override;
   void OnEntryApplied() override {
     DeliverStaged();
     feed_.EndEntry();
@@ -70,7 +70,7 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     SubscriptionKind kind = SubscriptionKind::kChannel;
     std::string channel;
     std::string text;
-    std::optional<uint64_t> barrier;  // Absent for a keyspace event.
+    bool event = false;  // A keyspace event, which reaches neither replicas nor other shards.
   };
 
   void Stage(Staged message);

@@ -5,159 +5,67 @@
 
 #include "base/fields.h"
 #include "base/glob.h"
-#include "base/log.h"
-#include "base/random.h"
 
 namespace kiwi::pubsub {
 
-// --- the order of messages ---
-
 namespace {
 
-// Returns true if `barrier` is still on its way from the peer whose newest received barrier is
-// `last_barrier`. Each process numbers its barriers from a random starting point, like TCP sequence
-// numbers, so a barrier that is slightly ahead of `last_barrier` must come from the same peer.
-bool IsInTransit(uint64_t barrier, uint64_t last_barrier) {
-  constexpr uint64_t kWindow = uint64_t{1} << 32;
-  return barrier != 0 && barrier - last_barrier - 1 < kWindow;
-}
-
-}  // namespace
-
-void HoldbackQueue::PushDirect(const Message& message, raft::LogIndex after) {
-  Push(message, {.index = after, .direct = true}, /*barrier=*/0);
-}
-
-void HoldbackQueue::PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier) {
-  // Mark all earlier entries as applied. Advance is not called for the entries that a snapshot
-  // covers.
-  if (index > 0) RaiseApplied(index - 1);
-  Push(message, {.index = index, .direct = false}, barrier);
-}
-
-void HoldbackQueue::Push(const Message& message, Position position, uint64_t barrier) {
-  MutexLock lock(mu_);
-  if (held_.empty() && !MustWait(position, barrier)) return deliver_(message);
-  Held held{.kind = message.kind,
-            .channel = std::string(message.channel),
-            .text = std::string(message.text),
-            .barrier = barrier,
-            .deadline_ns = clock_->MonotonicNs() + kWaitNsMax};
-  bytes_ += held.bytes();
-  held_.emplace(position, std::move(held));
-  DeliverReady();
-}
-
-void HoldbackQueue::Advance(raft::LogIndex index) {
-  RaiseApplied(index);
-  if (empty()) return;
-  MutexLock lock(mu_);
-  DeliverReady();
-}
-
-void HoldbackQueue::OnBarrier(raft::NodeId peer, uint64_t barrier) {
-  MutexLock lock(mu_);
-  last_barriers_[peer] = barrier;
-  DeliverReady();
-}
-
-void HoldbackQueue::ForgetBarriers(raft::NodeId peer) {
-  MutexLock lock(mu_);
-  last_barriers_.erase(peer);
-  DeliverReady();
-}
-
-void HoldbackQueue::RaiseApplied(raft::LogIndex index) {
-  raft::LogIndex applied = applied_.load();
-  while (applied < index && !applied_.compare_exchange_weak(applied, index)) {
-  }
-}
-
-bool HoldbackQueue::MustWait(Position position, uint64_t barrier) const {
-  if (position.direct) return position.index > applied_.load();
-  return std::ranges::any_of(last_barriers_,
-                             [&](const auto& peer) { return IsInTransit(barrier, peer.second); });
-}
-
-void HoldbackQueue::DeliverReady() {
-  for (; !held_.empty(); held_.erase(held_.begin())) {
-    const Position position = held_.begin()->first;
-    const Held& first = held_.begin()->second;
-    if (MustWait(position, first.barrier)) {
-      if (bytes_.load() <= kBytesMax && clock_->MonotonicNs() < first.deadline_ns) return;
-      // Stop waiting for the peer whose barrier is overdue, so that it does not delay every later
-      // message as well.
-      std::erase_if(last_barriers_,
-                    [&](const auto& peer) { return IsInTransit(first.barrier, peer.second); });
-    }
-    deliver_({first.kind, first.channel, first.text});
-    bytes_ -= first.bytes();
-  }
-}
-
-// --- publishing ---
-
-namespace {
-
-// Once a peer has more unsent bytes than this, Pub/Sub messages for it are dropped, because they
-// share the link with forwarded writes.
+// Once a peer has more unsent bytes than this, keymiss events for it are dropped.
 constexpr size_t kUnsentMax = size_t{16} << 20;
 // The approximate size of one message with subscriber counts.
 constexpr size_t kCountsBytes = 256 << 10;
 
-// kReplaceAll: these counts replace all earlier counts from the same sender.
-enum CountsFlag : uint8_t { kReplaceAll = 1 };
+struct KeyMiss {
+  std::string_view channel;
+  std::string_view text;
 
-void WarnMalformed(raft::NodeId from) {
-  static LogLimiter limiter(10'000);
-  if (limiter.Due()) KIWI_LOG(kWarn, "ignored a malformed pub/sub message of a node from={}", from);
-}
+  static auto Fields(auto& m) { return std::tie(m.channel, m.text); }
+};
+
+constexpr rpc::Notice<KeyMiss> kKeyMiss("pubsub.keymiss");
+constexpr rpc::Notice<CountsUpdate> kCounts("pubsub.counts");
 
 }  // namespace
 
-Pubsub::Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index)
-    : counts_all_nodes_(counts_all_nodes),
-      applied_index_(std::move(applied_index)),
-      holdback_(clock,
-                [this](const HoldbackQueue::Message& message) {
-                  Deliver(message.kind, message.channel, message.text);
-                }),
-      barrier_(EntropySeed()) {}
+struct CountsUpdate {
+  bool replaces_all = false;  // The sender's earlier counts no longer hold.
+  std::vector<SubscriberCount> counts = {};
+
+  static auto Fields(auto& u) { return std::tie(u.replaces_all, u.counts); }
+};
+
+Pubsub::Pubsub(bool counts_all_nodes, peers::PeerCalls* peers)
+    : counts_all_nodes_(counts_all_nodes), peers_(*peers) {
+  peers_.Serve(kKeyMiss, [this](const KeyMiss& miss) {
+    channels_.Deliver(SubscriptionKind::kChannel, miss.channel, miss.text);
+    connection::PushQueue::Wake();
+  });
+  peers_.Serve(kCounts, std::bind_front(&Pubsub::OnCounts, this));
+  peers_.Watch({.on_up = std::bind_front(&Pubsub::OnPeerUp, this),
+                .on_down = std::bind_front(&Pubsub::OnPeerDown, this),
+                .on_silent = std::bind_front(&Pubsub::OnPeerSilent, this)});
+}
 
 // --- for commands ---
 
 uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
                          std::string_view message) {
-  uint64_t here = 0;
-  if (holdback_.empty()) {
-    here = Deliver(kind, channel, message);
-  } else {
-    // Queue the message to preserve the order: a message published by this connection's last script
-    // may still be in the holdback queue.
-    here = channels_.Receivers(kind, channel);
-    holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
-  }
   if (relay_ && kind == SubscriptionKind::kChannel) relay_(channel, message);
-  if (!any_peer_.load(std::memory_order_relaxed)) return here;
-  SendToPeers(kind, channel, message);
-  return here + (counts_all_nodes_ ? ReceiversElsewhere(kind, channel) : 0);
+  return Deliver(kind, channel, message);
 }
 
-uint64_t Pubsub::Barrier() {
-  if (!any_peer_.load(std::memory_order_relaxed)) return 0;
-  MutexLock lock(barrier_mu_);
-  if (sent_since_barrier_.exchange(false)) {
-    ++barrier_;
-    for (const raft::NodeId peer : PeersUp()) SendBarrier(peer);
-  }
-  return barrier_;
+bool Pubsub::FansOut(SubscriptionKind kind, std::string_view channel) const {
+  constexpr size_t kFanOutMax = 256;
+  size_t work = channels_.Subscribers(kind, channel) + channels_.Count(SubscriptionKind::kPattern);
+  ReaderLock lock(counts_mu_);
+  for (const auto& [node, counts] : counts_)
+    work += counts[static_cast<size_t>(SubscriptionKind::kPattern)].size();
+  return work > kFanOutMax;
 }
 
 void Pubsub::PublishLogged(SubscriptionKind kind, std::string_view channel,
-                           std::string_view message, uint64_t barrier) {
-  last_logged_.store(applying_, std::memory_order_relaxed);
-  holdback_.PushLogged({kind, channel, message}, applying_, barrier);
-  if (relay_ && own_records_ && kind == SubscriptionKind::kChannel) relay_(channel, message);
+                           std::string_view message) {
+  own_records_ ? Publish(kind, channel, message) : Deliver(kind, channel, message);
 }
 
 uint64_t Pubsub::Receivers(SubscriptionKind kind, std::string_view channel) const {
@@ -166,8 +74,7 @@ uint64_t Pubsub::Receivers(SubscriptionKind kind, std::string_view channel) cons
 }
 
 bool Pubsub::AnySubscribers() const {
-  if (channels_.has_listeners() || channels_.Count(SubscriptionKind::kShardChannel) != 0)
-    return true;
+  if (channels_.any()) return true;
   if (!counts_all_nodes_) return false;
   ReaderLock lock(counts_mu_);
   return std::ranges::any_of(counts_, [](const auto& node) {
@@ -224,33 +131,12 @@ uint64_t Pubsub::ReceiversElsewhere(SubscriptionKind kind, std::string_view chan
 
 // --- to other nodes ---
 
-void Pubsub::SendToPeers(SubscriptionKind kind, std::string_view channel,
-                         std::string_view message) {
-  std::string payload;
-  payload.reserve(channel.size() + message.size() + 1 + 2 * kMaxVarint64Bytes);
-  PutFixed(&payload, static_cast<uint8_t>(kind));
-  PutVarint(&payload, last_logged_.load(std::memory_order_relaxed));
-  PutLengthPrefixed(&payload, channel);
-  payload += message;
-  ReaderLock lock(peers_mu_);
-  for (const raft::NodeId peer : up_) {
-    const bool takes_more = wire_->Unsent(peer, kPublishKind) <= kUnsentMax;
-    if (takes_more && wire_->Send(peer, kPublishKind, payload).ok()) continue;
-    CountDropped(1);
-    static LogLimiter limiter(10'000);
-    if (limiter.Due()) {
-      KIWI_LOG(kWarn, "dropped published messages for a node that receives too slowly node={}",
-               peer);
-    }
+void Pubsub::PublishElsewhere(std::string_view channel, std::string_view message) {
+  if (!counts_all_nodes_ || ReceiversElsewhere(SubscriptionKind::kChannel, channel) == 0) return;
+  for (const raft::NodeId peer : PeersUp()) {
+    if (peers_.unsent(peer) > kUnsentMax || !peers_.Notify(peer, kKeyMiss, {channel, message}))
+      CountDropped(1);
   }
-  sent_since_barrier_ = true;
-}
-
-void Pubsub::SendBarrier(raft::NodeId to) {
-  std::string payload;
-  PutFixed(&payload, barrier_);
-  // Ignore a send error: a node that misses a barrier waits for the next one, or times out.
-  (void)wire_->Send(to, kBarrierKind, std::move(payload));
 }
 
 void Pubsub::OnPeerUp(raft::NodeId peer) {
@@ -259,11 +145,6 @@ void Pubsub::OnPeerUp(raft::NodeId peer) {
     WriterLock lock(peers_mu_);
     std::erase(up_, peer);
     up_.push_back(peer);
-    any_peer_ = true;
-  }
-  {
-    MutexLock lock(barrier_mu_);
-    SendBarrier(peer);
   }
   any_uninformed_ = true;
   Maintain();
@@ -273,7 +154,6 @@ void Pubsub::OnPeerDown(raft::NodeId peer) {
   {
     WriterLock lock(peers_mu_);
     std::erase(up_, peer);
-    any_peer_ = !up_.empty();
   }
   MutexLock lock(sending_mu_);
   informed_.erase(peer);
@@ -313,8 +193,6 @@ void Pubsub::SendChanges() {
 }
 
 void Pubsub::Maintain() {
-  holdback_.Advance(applied_index_());
-  connection::PushQueue::Wake();
   TellChanges();
   if (!any_uninformed_.load(std::memory_order_relaxed) || !sending_mu_.TryLock()) return;
   any_uninformed_ = false;
@@ -339,58 +217,25 @@ void Pubsub::Maintain() {
 }
 
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {
-  std::string payload(1, static_cast<char>(all ? kReplaceAll : 0));
+  CountsUpdate update{.replaces_all = all};
+  size_t bytes = 0;
   for (const SubscriberCount& channel : counts) {
-    Put(&payload, channel);
-    if (payload.size() < kCountsBytes) continue;
-    if (!wire_->Send(to, kSubscribersKind, std::exchange(payload, std::string(1, 0))).ok()) {
-      return false;
-    }
+    update.counts.push_back(channel);
+    bytes += sizeof(channel) + channel.name.size();
+    if (bytes < kCountsBytes) continue;
+    if (!peers_.Notify(to, kCounts, std::exchange(update, {}))) return false;
+    bytes = 0;
   }
-  return (payload.size() == 1 && !all) || wire_->Send(to, kSubscribersKind, payload).ok();
+  return (update.counts.empty() && !update.replaces_all) || peers_.Notify(to, kCounts, update);
 }
 
 // --- from other nodes ---
 
-void Pubsub::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload) {
-  switch (kind) {
-    case kPublishKind:
-      return OnPublished(from, payload);
-    case kBarrierKind:
-      return OnBarrier(from, payload);
-    default:
-      return OnCounts(from, payload);
-  }
-}
-
-void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
-  SubscriptionKind kind;
-  raft::LogIndex after = 0;
-  std::string_view channel;
-  if (!Get(&payload, &kind) || !Get(&payload, &after) || !Get(&payload, &channel) ||
-      (kind != SubscriptionKind::kChannel && kind != SubscriptionKind::kShardChannel)) {
-    return WarnMalformed(from);
-  }
-  holdback_.PushDirect({kind, channel, payload}, after);
-  connection::PushQueue::Wake();
-}
-
-void Pubsub::OnBarrier(raft::NodeId from, std::string_view payload) {
-  uint64_t barrier = 0;
-  if (!GetFixed(&payload, &barrier)) return WarnMalformed(from);
-  holdback_.OnBarrier(from, barrier);
-  connection::PushQueue::Wake();
-}
-
-void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
-  uint8_t flags = 0;
-  if (!GetFixed(&payload, &flags)) return WarnMalformed(from);
+void Pubsub::OnCounts(raft::NodeId from, CountsUpdate update) {
   WriterLock lock(counts_mu_);
   Counts& counts = counts_[from];
-  if ((flags & kReplaceAll) != 0) counts = {};
-  while (!payload.empty()) {
-    SubscriberCount channel;
-    if (!Get(&payload, &channel)) return WarnMalformed(from);
+  if (update.replaces_all) counts = {};
+  for (SubscriberCount& channel : update.counts) {
     auto& names = counts[static_cast<size_t>(channel.kind)];
     if (channel.count != 0) {
       names.insert_or_assign(std::move(channel.name), channel.count);
@@ -401,8 +246,6 @@ void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
 }
 
 void Pubsub::OnPeerSilent(raft::NodeId peer) {
-  holdback_.ForgetBarriers(peer);
-  connection::PushQueue::Wake();
   WriterLock lock(counts_mu_);
   counts_.erase(peer);
 }

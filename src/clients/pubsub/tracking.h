@@ -89,6 +89,9 @@ class Tracking final : public keyspace::ChangeListener {
   void OnDatabaseChanged(int db) override;
   void OnEntryApplied() override;
 
+  // Returns true if a client of this node has tracking on.
+  bool any() const { return client_count_.load(std::memory_order_relaxed) != 0; }
+
  private:
   using Readers = std::vector<uint64_t>;  // Client ids in ascending order.
   struct Part {

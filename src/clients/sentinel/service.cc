@@ -316,7 +316,7 @@ void SentinelService::Publish(std::string_view channel, std::string_view message
 config::Rows SentinelRows(SentinelOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Int("network.sentinel-port", &o.port, "0", 0, 65535, kBasic,
+      Int("network.sentinel-port", &o.port, "0", 0, 65535, 0,
           "TCP port that acts as a Redis Sentinel and serves no data, usually 26379; 0: none. Its "
           "offset from the announced client port must be the same on all nodes."),
       Int("network.sentinel-tls-port", &o.tls_port, "0", 0, 65535, 0,

@@ -7,10 +7,8 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/fields.h"
 #include "base/log.h"
 #include "cluster/membership/impl.h"
-#include "cluster/membership/peer_router.h"
 #include "raft/identity/view.h"
 #include "raft/node/node.h"
 
@@ -24,11 +22,20 @@ namespace {
 // removal.
 constexpr int64_t kKeepRemovedMs = 2000;
 
+constexpr rpc::Notice<raft::Member> kMemberRecord("members.record");
+
 }  // namespace
 
 AddressBook::AddressBook(const ClusterOptions* options, raft::Node* node,
-                         raft::Transport* transport, Clock* clock)
-    : options_(*options), node_(node), transport_(transport), clock_(clock) {}
+                         raft::Transport* transport, peers::PeerCalls* calls, Clock* clock)
+    : options_(*options), node_(node), transport_(transport), calls_(*calls), clock_(clock) {
+  calls_.Serve(kMemberRecord, std::bind_front(&AddressBook::OnRecord, this));
+  calls_.Watch({.on_up = std::bind_front(&AddressBook::SendRecords, this),
+                .on_silent = [this](raft::NodeId peer) {
+                  MutexLock lock(mu_);
+                  connected_.erase(peer);
+                }});
+}
 
 void AddressBook::SetMembership(const raft::Membership& membership, bool self_removed) {
   const bool leading = node_->is_leader();
@@ -40,7 +47,7 @@ void AddressBook::SetMembership(const raft::Membership& membership, bool self_re
     DropStaleRecord(old, now);
     if (!leading || old.id == options_.self.id || now != nullptr) continue;
     removed_.push_back({old, clock_->MonotonicNs() + kKeepRemovedMs * kNsPerMs});
-    (void)transport_->SendService(old.id, kRemovedKind, Encode(membership));
+    calls_.Notify(old.id, kRemoved, membership);
   }
   last_id_ = self_removed ? raft::kNoNode : membership.last_id;
   membership_index_ = membership.index;
@@ -71,38 +78,28 @@ void AddressBook::ExpireRemoved() {
 }
 
 void AddressBook::SendRecords(raft::NodeId peer) {
-  (void)transport_->SendService(peer, kMemberKind, Encode(options_.self));
+  calls_.Notify(peer, kMemberRecord, options_.self);
   MutexLock lock(mu_);
   for (const raft::Member& record : reported_) {
     if (record.id != peer && HasMoved(record)) {
-      (void)transport_->SendService(peer, kMemberKind, Encode(record));
+      calls_.Notify(peer, kMemberRecord, record);
     }
   }
 }
 
-void AddressBook::OnRecord(raft::NodeId from, std::string_view payload) {
-  const std::optional<raft::Member> record = Decode<raft::Member>(payload);
-  const Status valid = record ? identity::CheckMember(*record) : Invalid("it is malformed");
-  if (!record || !valid.ok()) {
-    KIWI_LOG(kWarn, "ignored an invalid member record node={} error=\"{}\"", from,
-             valid.ToString());
-    return;
-  }
-  if (record->id == options_.self.id) return;
-  const bool relayed = record->id != from;
+Status AddressBook::OnRecord(raft::NodeId from, const raft::Member& record) {
+  KIWI_RETURN_IF_ERROR(identity::CheckMember(record));
+  if (record.id == options_.self.id) return {};
+  const bool relayed = record.id != from;
   {
     MutexLock lock(mu_);
     // Ignore a relayed record if the member is connected and has reported its own.
-    if (relayed && connected_.contains(record->id)) return;
+    if (relayed && connected_.contains(record.id)) return {};
     if (!relayed) connected_.insert(from);
   }
-  AddRecord(*record);
-  if (!relayed) Relay(*record);
-}
-
-void AddressBook::OnPeerDisconnected(raft::NodeId peer) {
-  MutexLock lock(mu_);
-  connected_.erase(peer);
+  AddRecord(record);
+  if (!relayed) Relay(record);
+  return {};
 }
 
 void AddressBook::AddRecord(const raft::Member& member) {
@@ -171,7 +168,7 @@ void AddressBook::Relay(const raft::Member& record) {
   if (!HasMoved(record)) return;
   for (const raft::Member& other : members_) {
     if (other.id == record.id || other.id == options_.self.id) continue;
-    (void)transport_->SendService(other.id, kMemberKind, Encode(record));
+    calls_.Notify(other.id, kMemberRecord, record);
   }
 }
 
@@ -220,19 +217,20 @@ void AddressBook::UpdateTransport() {
 
 // --- RemovalDetector ---
 
-RemovalDetector::RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses)
-    : self_(self), node_(node), addresses_(addresses) {}
+RemovalDetector::RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses,
+                                 peers::PeerCalls* calls)
+    : self_(self), node_(node), addresses_(addresses) {
+  calls->Serve(kRemoved, std::bind_front(&RemovalDetector::OnRemovalNotice, this));
+}
 
 void RemovalDetector::OnMembership(const raft::Membership& membership) {
   if (!WasRemoved(membership, self_) || removed_.exchange(true)) return;
   KIWI_LOG(kWarn, "a membership change has removed this node from the cluster node={}", self_);
 }
 
-void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payload) {
-  const std::optional<raft::Membership> now = Decode<raft::Membership>(payload);
-  if (!now || !WasRemoved(*now, self_)) return;
-  if (now->index < addresses_->membership_index()) return;
-  if (now->generation != node_->membership().generation) return;
+void RemovalDetector::OnRemovalNotice(raft::NodeId from, const raft::Membership& now) {
+  if (!WasRemoved(now, self_) || now.index < addresses_->membership_index()) return;
+  if (now.generation != node_->membership().generation) return;
   // Trust a removal notice from the leader, just as its log entries are trusted. A notice from any
   // other node only counts as one refusal.
   from == node_->leader() ? Retire(from) : OnRefused(from);

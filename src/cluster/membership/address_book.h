@@ -11,11 +11,11 @@
 #include <cstdint>
 #include <optional>
 #include <set>
-#include <string_view>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "clients/peers/peer_calls.h"
 #include "cluster/membership/cluster_options.h"
 #include "raft/transport/transport.h"
 
@@ -25,12 +25,15 @@ class Node;
 
 namespace kiwi::membership {
 
+// Tells a node that the membership no longer includes it.
+inline constexpr rpc::Notice<raft::Membership> kRemoved("members.removed");
+
 // Thread-safe. No method blocks or takes any of the Raft node's locks.
 class AddressBook {
  public:
   // All pointers must outlive the object.
   AddressBook(const ClusterOptions* options, raft::Node* node, raft::Transport* transport,
-              Clock* clock);
+              peers::PeerCalls* calls, Clock* clock);
 
   // Replaces the member list. If this node is the leader, it notifies the nodes that have been
   // removed. If this node was itself removed (`self_removed`), it never sends such notices.
@@ -40,14 +43,6 @@ class AddressBook {
   // Disconnects from removed nodes once they have had time to receive the notice of their removal.
   void ExpireRemoved() KIWI_EXCLUDES(mu_);
 
-  // Sends this node's member record to a newly connected peer, along with the records of members
-  // whose address has changed.
-  void SendRecords(raft::NodeId peer) KIWI_EXCLUDES(mu_);
-  // Handles a kMemberKind message, in which a peer reports its own raft::Member record or relays
-  // another member's record.
-  void OnRecord(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
-  // Notes that the service stream from `peer` has closed.
-  void OnPeerDisconnected(raft::NodeId peer) KIWI_EXCLUDES(mu_);
   // Starts using the address in `member` immediately, before it is stored in the membership.
   void AddRecord(const raft::Member& member) KIWI_EXCLUDES(mu_);
 
@@ -63,7 +58,7 @@ class AddressBook {
 
   // Returns the current addresses of all members, including this node.
   std::vector<raft::PeerAddress> MemberAddresses() const KIWI_EXCLUDES(mu_);
-  // Returns the member records that OnRecord and AddRecord have received.
+  // Returns the member records that peers and operators have reported.
   std::vector<raft::Member> reported() const KIWI_EXCLUDES(mu_);
   raft::LogIndex membership_index() const KIWI_EXCLUDES(mu_);
 
@@ -73,6 +68,11 @@ class AddressBook {
     int64_t until_ns = 0;
   };
 
+  // Sends this node's member record to a newly connected peer, along with the records of members
+  // whose address has changed.
+  void SendRecords(raft::NodeId peer) KIWI_EXCLUDES(mu_);
+  // Handles a peer's own record, or one that it relays.
+  Status OnRecord(raft::NodeId from, const raft::Member& record) KIWI_EXCLUDES(mu_);
   bool HasMoved(const raft::Member& record) const KIWI_REQUIRES(mu_);
   void Relay(const raft::Member& record) KIWI_EXCLUDES(mu_);
   void DropStaleRecord(const raft::Member& before, const raft::Member* now) KIWI_REQUIRES(mu_);
@@ -82,6 +82,7 @@ class AddressBook {
   const ClusterOptions& options_;
   raft::Node* const node_;
   raft::Transport* const transport_;
+  peers::PeerCalls& calls_;
   Clock* const clock_;
   // True if newer_ is not empty. Lets IsNewer skip the lock for almost all messages.
   std::atomic<bool> any_newer_{false};
@@ -110,13 +111,11 @@ class AddressBook {
 class RemovalDetector {
  public:
   // All pointers must outlive the object.
-  RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses);
+  RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses,
+                  peers::PeerCalls* calls);
 
   // Called when the membership changes. Checks whether this node is still a member.
   void OnMembership(const raft::Membership& membership);
-  // Handles a kRemovedKind message, in which a peer sends a membership that no longer includes this
-  // node.
-  void OnRemovalNotice(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Notes that a peer has refused this node's connection. This is how a node finds out that it was
   // removed while it was down.
   void OnRefused(raft::NodeId by) KIWI_EXCLUDES(mu_);
@@ -128,6 +127,7 @@ class RemovalDetector {
   bool removed() const { return removed_.load(std::memory_order_relaxed); }
 
  private:
+  void OnRemovalNotice(raft::NodeId from, const raft::Membership& now) KIWI_EXCLUDES(mu_);
   // Records the refusal, and returns true if most of the other members have refused this node.
   bool CountRefusal(raft::NodeId by) KIWI_EXCLUDES(mu_);
   void Retire(raft::NodeId told_by);

@@ -6,8 +6,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/fields.h"
-#include "cluster/membership/peer_router.h"
 
 namespace kiwi::membership {
 
@@ -84,18 +82,17 @@ bool ChecksumJudge::NeedsRestart(const ChecksumSample& latest, int64_t now_ms) c
 
 // --- ChecksumExchange ---
 
-void ChecksumExchange::Broadcast(const ChecksumReport& report) {
-  const std::string payload = Encode(report);
-  for (const raft::PeerLinkStats& link : transport_->stats()) {
-    (void)transport_->SendService(link.id, kChecksumKind, payload);
-  }
+constexpr rpc::Notice<ChecksumReport> kChecksums("members.checksums");
+
+ChecksumExchange::ChecksumExchange(peers::PeerCalls* calls) : calls_(*calls) {
+  calls_.Serve(kChecksums, [this](raft::NodeId from, ChecksumReport report) {
+    MutexLock lock(mu_);
+    reports_[from] = std::move(report);
+  });
 }
 
-void ChecksumExchange::OnMessage(raft::NodeId from, std::string_view payload) {
-  std::optional<ChecksumReport> report = Decode<ChecksumReport>(payload);
-  if (!report) return;
-  MutexLock lock(mu_);
-  reports_[from] = *std::move(report);
+void ChecksumExchange::Broadcast(const ChecksumReport& report) {
+  calls_.NotifyAll(kChecksums, report);
 }
 
 std::map<raft::NodeId, ChecksumReport> ChecksumExchange::TakeReports() {

@@ -5,14 +5,13 @@
 #include <cstdint>
 #include <map>
 #include <optional>
-#include <string_view>
 #include <tuple>
 #include <vector>
 
 #include "base/mutex.h"
+#include "clients/peers/peer_calls.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/types.h"
-#include "raft/transport/transport.h"
 
 namespace kiwi::membership {
 
@@ -80,18 +79,16 @@ class ChecksumJudge {
 // collects them. Thread-safe. No method blocks.
 class ChecksumExchange {
  public:
-  // The transport must outlive every call.
-  explicit ChecksumExchange(raft::Transport* transport) : transport_(transport) {}
+  // `calls` must outlive every call.
+  explicit ChecksumExchange(peers::PeerCalls* calls);
 
   // Sends the report to all members. Those that cannot be reached miss it.
   void Broadcast(const ChecksumReport& report);
-  // Stores a member's report for TakeReports. Ignores a malformed one.
-  void OnMessage(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Returns the last report of each member that has sent one since the last call.
   std::map<raft::NodeId, ChecksumReport> TakeReports() KIWI_EXCLUDES(mu_);
 
  private:
-  raft::Transport* const transport_;
+  peers::PeerCalls& calls_;
   Mutex mu_;
   std::map<raft::NodeId, ChecksumReport> reports_ KIWI_GUARDED_BY(mu_);
 };

@@ -72,47 +72,43 @@ int64_t TransportNowMs() { return SystemClock().MonotonicNs() / kNsPerMs; }
 }  // namespace
 
 Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
-                 raft::StateMachine* machine, HealthCheck* health, ClientMessaging clients,
-                 Clock* clock)
+                 raft::StateMachine* machine, peers::PeerCalls* calls, Clock* clock)
     : options_(CompleteOptions(options, *node)),
       node_(node),
+      calls_(*calls),
+      admin_("kiwi-admin", &node->runtime(), runtime::Phase::kAfterDrain, /*tasks_max=*/64),
       router_(&options_, {.node = node,
                           .log = log,
                           .transport = &transport_,
                           .snapshots = &snapshot_transfer_,
                           .addresses = &addresses_,
                           .removal = &removal_,
-                          .checksums = &checksums_,
-                          .settings = &settings_,
-                          .health = health,
-                          .clients = clients}),
+                          .calls = calls}),
       transport_(options_.transport, &router_),
       snapshot_transfer_(options_.transfer, machine, &router_, &router_, clock),
-      addresses_(&options_, node, &transport_, clock),
-      removal_(options_.self.id, node, &addresses_),
+      addresses_(&options_, node, &transport_, calls, clock),
+      removal_(options_.self.id, node, &addresses_, calls),
       manager_(&options_, {.node = node,
                            .log = log,
                            .transport = &transport_,
                            .addresses = &addresses_,
                            .set = &set_,
-                           .clock = clock,
-                           .stopping = &stopping_}) {
+                           .stopping = node->runtime().stopping()}) {
   node_->SetPeers(&router_);
 }
 
 Cluster::~Cluster() { Stop(); }
 
 Status Cluster::Start() {
+  KIWI_RETURN_IF_ERROR(calls_.Start());
   KIWI_RETURN_IF_ERROR(snapshot_transfer_.Start());
-  KIWI_RETURN_IF_ERROR(admin_.Start("kiwi-admin", /*period_ms=*/1000, [this] {
+  KIWI_RETURN_IF_ERROR(admin_.Start(1s, [this] {
     if (set_.enabled()) set_.Refresh();
   }));
   return transport_.Start();
 }
 
 void Cluster::Stop() {
-  Interrupt();
-  admin_.Stop();
   snapshot_transfer_.Stop();
   transport_.Stop();
 }

@@ -2,15 +2,14 @@
 // Cluster object exists only if raft.port is set.
 #pragma once
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/checksums.h"
 #include "cluster/membership/cluster_options.h"
@@ -60,17 +59,15 @@ class LagTimes {
 
 class Cluster {
  public:
-  // Registers the PeerRouter with the node. `health` and `clients` must exist from Start until
-  // Stop, and the other pointers must outlive the object.
+  // Registers the PeerRouter with the node. The pointers must outlive the object.
   Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage* log,
-          raft::StateMachine* machine, HealthCheck* health, ClientMessaging clients, Clock* clock);
+          raft::StateMachine* machine, peers::PeerCalls* calls, Clock* clock);
   ~Cluster();  // Calls Stop.
 
   // Starts to exchange messages with other nodes. Call after the node's Start.
   Status Start();
-  // Makes all waiting calls fail. Thread-safe; never waits.
-  void Interrupt() { stopping_ = true; }
-  // Stops all threads. Call before the node's Stop.
+  // Disconnects from the other nodes. Call after runtime::Phase::kAfterDrain, and before the node's
+  // Stop.
   void Stop();
   // Disconnects from removed peers, and samples the log length for lag reports. On the leader, also
   // makes automatic membership changes. Call this a few times per second, on one thread.
@@ -79,10 +76,11 @@ class Cluster {
   PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;
 
   PeerRouter& router() { return router_; }
+  peers::PeerCalls& calls() { return calls_; }
   raft::Transport& transport() { return transport_; }
   raft::SnapshotTransfer& transfer() { return snapshot_transfer_; }
   // The thread for rare tasks that may block.
-  ServiceThread& admin() { return admin_; }
+  runtime::Service& admin() { return admin_; }
   const NodeSet& set() const { return set_; }
   AddressBook& addresses() { return addresses_; }
   MembershipManager& manager() { return manager_; }
@@ -92,21 +90,20 @@ class Cluster {
   size_t voters_max() const { return options_.voters_max; }
   bool has_secret() const { return !options_.transport.secrets.empty(); }
   bool removed() const { return removal_.removed(); }
-  const std::atomic<bool>& stopping() const { return stopping_; }
   // Disconnects from all members permanently.
   void Disconnect() { addresses_.Clear(); }
 
  private:
   const ClusterOptions options_;
   raft::Node* const node_;
-  std::atomic<bool> stopping_{false};
+  peers::PeerCalls& calls_;
   NodeSet set_{options_.node_set};
-  ServiceThread admin_{/*tasks_max=*/64};
+  runtime::Service admin_;
   LagTimes lag_times_;
   PeerRouter router_;
   raft::Transport transport_;
-  ChecksumExchange checksums_{&transport_};
-  SettingsExchange settings_{&transport_};
+  ChecksumExchange checksums_{&calls_};
+  SettingsExchange settings_{&calls_};
   raft::SnapshotTransfer snapshot_transfer_;
   AddressBook addresses_;
   RemovalDetector removal_;

@@ -3,10 +3,8 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <map>
 #include <optional>
-#include <thread>
 #include <tuple>
 #include <utility>
 
@@ -39,10 +37,9 @@ void RecordFeatureLevel(raft::Node& node) {
              proposed.status().ToString());
     return;
   }
-  while (node.applied_index() < proposed->index && node.is_leader() && !node.storage_failed()) {
-    node.ApplyCommitted(MayBlock::kYes);
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
+  node.runtime().Never().Poll([&] {
+    return node.applied_index() >= proposed->index || !node.is_leader() || node.storage_failed();
+  });
 }
 
 bool IsOnlyMember(request::Engine& engine) {
@@ -77,13 +74,12 @@ struct NodeSettings {
   KeyspaceOptions now;
 };
 
-// NodeSettings as a kSettingsKind message. The fields come from commands::EncodeSettings.
+// NodeSettings as sent to peers. The fields come from commands::EncodeSettings.
 struct SettingsAnnouncement {
   std::string at_start;
   std::string now;
-  std::string agreed;  // The sender's record, or empty if it has none.
 
-  static auto Fields(auto& a) { return std::tie(a.at_start, a.now, a.agreed); }
+  static auto Fields(auto& a) { return std::tie(a.at_start, a.now); }
 };
 
 std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
@@ -100,11 +96,10 @@ std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
 struct ClusterConfig::SettingsView {
   KeyspaceOptions configured;  // on this node
   KeyspaceOptions in_force;
-  // The values on which the voters last agreed. Absent in data of version 0.9.
+  // The values on which the voters last agreed. Absent until the first leader has recorded them.
   std::optional<KeyspaceOptions> agreed;
-  std::string recorded;  // This node's own record, encoded. Empty if it has none.
   bool decides = false;  // False on every shard but the first.
-  // Has nullopt for a voter that is not connected, or that runs version 0.9.
+  // Has nullopt for a voter that is not connected.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
 
   // Returns the voters that are not known to have this node's value of the setting.
@@ -179,7 +174,10 @@ void ClusterConfig::Bind() {
 }
 
 Status ClusterConfig::Prepare() {
-  engine_.SetFirstCommands({commands::MakeFirstConfigCommand(started_with_), FirstUsersCommand()});
+  std::vector first = {commands::MakeFirstConfigCommand(started_with_), FirstUsersCommand()};
+  if (auto known = configured_users_.MakeKnownFileCommand(); !known.empty())
+    first.push_back(std::move(known));
+  engine_.SetFirstCommands(std::move(first));
   return PresumeNewestUsers();
 }
 
@@ -249,9 +247,9 @@ void ClusterConfig::ApplyUsers() {
 void ClusterConfig::Maintain() {
   configured_users_.ReleaseIfReplicated();
   if (exchange_ != nullptr) {
-    exchange_->Announce(Encode(
-        SettingsAnnouncement{commands::EncodeSettings(started_with_),
-                             commands::EncodeSettings(ReadConfiguredSettings()), recorded_}));
+    exchange_->Announce(
+        Encode(SettingsAnnouncement{commands::EncodeSettings(started_with_),
+                                    commands::EncodeSettings(ReadConfiguredSettings())}));
   }
   if (step_ == Step::kCompare && !users_compared_) CompareUsers();
   if (users_compared_) MaintainSettings();
@@ -334,12 +332,6 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
   view.decides = membership.shard == 1;
   std::map<raft::NodeId, std::string> received;
   if (exchange_ != nullptr) received = exchange_->received();
-  // A node that ran version 0.9 when the record was logged lacks it, but a peer may have it.
-  view.recorded = view.agreed ? commands::EncodeSettings(*view.agreed) : "";
-  for (const auto& [id, encoded] : received) {
-    const auto announcement = Decode<SettingsAnnouncement>(encoded);
-    if (!view.agreed && announcement) view.agreed = commands::DecodeSettings(announcement->agreed);
-  }
   for (const raft::NodeId id : membership.voters) {
     view.voters[id] = id == engine_.node().id() ? NodeSettings{started_with_, view.configured}
                                                 : DecodeAnnouncement(received[id]);
@@ -386,7 +378,7 @@ void ClusterConfig::ApplySettings() {
   for (;;) {
     std::optional<SettingsView> view = ViewSettings(MayBlock::kYes);
     if (!view) return;
-    // Version 0.9 applied a single node's settings at every start, so do that one last time.
+    // Without a record, a single node follows its configuration.
     if (!view->agreed) view->agreed = view->in_force;
     const std::optional<SettingsChange> change = PlanChange(*view);
     if (!change) return;
@@ -402,7 +394,6 @@ void ClusterConfig::MaintainSettings() {
   const Step step = step_;  // Read first, so that the view is newer than the barrier.
   const std::optional<SettingsView> view = ViewSettings(MayBlock::kNo);
   if (!view) return;
-  recorded_ = view->recorded;
   {
     std::string description = Describe(*view);
     MutexLock lock(mu_);

@@ -115,7 +115,6 @@ class ClusterConfig final : private raft::ReadWaiter {
   const keyspace::KeyspaceOptions started_with_;
   std::atomic<Step> step_{Step::kAsk};
   bool users_compared_ = false;  // Also implies that the node has caught up once.
-  std::string recorded_;         // See SettingsView::recorded.
   // Set once the keyspace has refused a new value. The node tries again after its next start.
   std::atomic<bool> refused_{false};
   mutable Mutex mu_;

@@ -354,7 +354,7 @@ config::Rows MemberRows(MemberOptions& o) {
       Int("raft.replication-factor", &o.voters_max, "0", 0, 1000, 0,
           "Number of nodes that vote; 0: all. Every node has all data. Nodes beyond this number "
           "stay learners, and replace voters that are removed."),
-      Text("raft.announce-host", &o.announce_host, "", kBasic,
+      Text("raft.announce-host", &o.announce_host, "", 0,
            "Host at which other nodes reach this node; empty: raft.bind, or the name by which "
            "the cluster knows it. It is also announced to clients, unless a cluster-announce "
            "option names a "
@@ -369,7 +369,7 @@ config::Rows MemberRows(MemberOptions& o) {
            "of all nodes, and a node closes its connections when it gains or loses the leadership. "
            "no: every node that serves clients calls itself a primary, as a load balancer "
            "requires. auto: yes with a Sentinel port or cluster-enabled."),
-      Text("network.cluster-announce-ip", &o.announce.ip, "", kRedis | kBasic,
+      Text("network.cluster-announce-ip", &o.announce.ip, "", kRedis,
            "Host at which clients reach this node; empty: cluster-announce-hostname, or else "
            "raft.announce-host."),
       Text("network.cluster-announce-hostname", &o.announce.hostname, "", kRedis,
@@ -396,8 +396,10 @@ config::Rows MemberRows(MemberOptions& o) {
       Bytes("raft.snapshot-bytes-per-second", &o.snapshot_bytes_per_second, "64mb", 0, kUnbounded,
             kMutable,
             "Rate at which snapshots are sent to other nodes; 0: no limit. A snapshot goes faster "
-            "if necessary to stay at twice the rate at which the log grows."),
-      Int("raft.checksum-interval-ms", &o.checksum_interval_ms, "1000", 0, 3'600'000, kMutable,
+            "if necessary to stay at twice the rate at which the log grows, and has no limit if "
+            "the quorum needs it."),
+      Int("raft.checksum-interval-ms", &o.checksum_interval_ms, "1000", 0, 3'600'000,
+          kMutable | kTestOnly,
           "Milliseconds after a write until the leader adds its checksum to the Raft log, so that "
           "all nodes compare it with their own. 0: never; nodes then compare checksums only while "
           "there are no writes."),
@@ -424,6 +426,10 @@ std::vector<Conflict> FindConflicts(const MemberOptions& o) {
   if (o.cluster_enabled && o.real_roles == "no") {
     conflicts.push_back({"network.real-roles", "must not be no with cluster-enabled", "auto or yes",
                          "cluster-enabled"});
+  }
+  if (o.feature_level_max != 0 && o.feature_level_max < raft::kBaseFeatureLevel) {
+    conflicts.push_back({"raft.feature-level-max", "is below the lowest level of this build",
+                         "0, or a level of at least " + std::to_string(raft::kBaseFeatureLevel)});
   }
   const std::pair<std::string_view, std::string> hosts[] = {
       {"raft.announce-host", o.announce_host},

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/log.h"
+#include "cluster/membership/health_check.h"
 #include "commands/core/command.h"
 #include "request/admission.h"
 
@@ -140,11 +141,9 @@ void ClusterWatch::DisconnectMisinformed(bool leader_changed_here) {
 
 void IsolationWatch::Tick() {
   const int64_t now_ns = clock_->MonotonicNs();
-  if (node_->leader() != raft::kNoNode) {
-    connected_ns_ = now_ns;
-    return;
-  }
-  breaker_->NoteLeaderless(now_ns);
+  const bool leaderless = node_->leader() == raft::kNoNode;
+  if (leaderless) breaker_->NoteLeaderless(now_ns);
+  if (!leaderless && !health_->stalled()) connected_ns_ = now_ns;
   if (now_ns - connected_ns_ < node_->options().isolated_after_ns()) return;
   connected_ns_ = now_ns;
   const size_t closed = clients_->CloseIf([](const connection::ClientRecord& client) {
@@ -152,10 +151,9 @@ void IsolationWatch::Tick() {
   });
   if (closed != 0)
     KIWI_LOG(kWarn,
-             "closed subscribers, replicas, and tracking or blocked clients, because this node "
-             "knows no leader "
+             "closed subscribers, replicas, and tracking or blocked clients, because this node {} "
              "clients={}",
-             closed);
+             leaderless ? "knows no leader" : "cannot follow its leader", closed);
 }
 
 }  // namespace kiwi::membership

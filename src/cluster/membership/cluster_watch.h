@@ -26,6 +26,8 @@ class Node;
 
 namespace kiwi::membership {
 
+class HealthCheck;
+
 // Decides whether this node accepts or refuses clients (request::ClientGate), announces new
 // leaders, disconnects clients that believe in an outdated role, and enforces
 // min-replicas-to-write. If this node leads a shard that it cannot serve, also transfers the
@@ -84,19 +86,21 @@ class ClusterWatch {
   size_t handovers_ = 0;
 };
 
-// Disconnects passive clients when this node has lost contact with its cluster.
+// Disconnects passive clients when this node has lost contact with its cluster, or has stopped
+// applying its log.
 //
 // Subscribers, Redis replicas, and tracking or blocked clients send no requests, so they never see
-// an error. On an isolated node, they would miss messages and jobs, and serve stale caches forever.
+// an error. On such a node, they would miss messages and jobs, and serve stale caches forever.
 // Once disconnected, they drop their caches and look for another node.
 //
 // This class also tells the circuit breaker whenever there is no leader. It is not thread-safe.
 class IsolationWatch {
  public:
   // The collaborators must outlive every call.
-  IsolationWatch(const raft::Node* node, connection::ClientRegistry* clients,
-                 request::Breaker* breaker, Clock* clock)
+  IsolationWatch(const raft::Node* node, const HealthCheck* health,
+                 connection::ClientRegistry* clients, request::Breaker* breaker, Clock* clock)
       : node_(node),
+        health_(health),
         clients_(clients),
         breaker_(breaker),
         clock_(clock),
@@ -107,6 +111,7 @@ class IsolationWatch {
 
  private:
   const raft::Node* const node_;
+  const HealthCheck* const health_;
   connection::ClientRegistry* const clients_;
   request::Breaker* const breaker_;
   Clock* const clock_;

@@ -63,12 +63,6 @@ Entries EntriesOf(const health::Condition& condition) {
           {"remedy", condition.remedy}};
 }
 
-// Returns the first condition of this severity as one line, or an empty string.
-std::string FirstText(const health::Conditions& conditions, health::Severity severity) {
-  const health::Condition* const first = conditions.Find(severity);
-  return first != nullptr ? first->ToString() : "";
-}
-
 Entries EntriesOf(const SnapshotReport& snapshot) {
   return {{"peer", snapshot.peer},
           {"direction", snapshot.sending ? "sending" : "receiving"},
@@ -123,6 +117,7 @@ void RaftStatus(Context& ctx) {
   if (ctx.args.size() > 1 && !as_text) return ctx.reply.Error(kSyntaxError);
   const health::Conditions conditions = ctx.server->membership->health.Current();
   const ClusterReport report = ctx.server->membership->admin.Report(UsesTls(ctx.session));
+  const health::Condition* const outage = conditions.Find(health::Severity::kUnavailable);
   Entries entries = {{"cluster_id", std::to_string(report.cluster_id)},
                      {"shard", report.shard},
                      {"generation", report.generation},
@@ -133,9 +128,7 @@ void RaftStatus(Context& ctx) {
                      {"health", std::string(conditions.summary())},
                      {"ready", YesOrNo(conditions.ready())},
                      {"restartable", YesOrNo(conditions.Find(health::kFailsRestart) == nullptr)},
-                     // Version 0.9 of kiwi-ctl, which may run an upgrade, knows only these two.
-                     {"write_fault", FirstText(conditions, health::Severity::kUnavailable)},
-                     {"warnings", FirstText(conditions, health::Severity::kWarning)},
+                     {"write_fault", outage != nullptr ? outage->ToString() : ""},
                      {"leader_address", ToText(report.leader_client)}};
   // Add the field `sharded`, so that a user without permission for SHARD STATUS can still tell that
   // there may be other shards.
@@ -258,7 +251,7 @@ void ClusterJoin(Context& ctx) {
 }
 
 void IdentityCall(Context& ctx) {
-  const Result<std::string> reply = ctx.server->membership->admin.Call(ctx.args[1]);
+  const Result<std::string> reply = ctx.server->membership->admin.Call(ctx.args[1], ctx.args[2]);
   reply.ok() ? ctx.reply.Bulk(*reply) : ReplyChange(ctx, reply.status());
 }
 
@@ -314,8 +307,8 @@ constexpr CommandSpec kNodeSubcommands[] = {
 };
 
 constexpr CommandSpec kRaftCommands[] = {
-    Spec("raft.call", IdentityCall, 2, kWithData | kLoading, kNoKeys,
-         {"request", "7.0.0", kReplicated,
+    Spec("raft.call", IdentityCall, 3, kWithData | kLoading, kNoKeys,
+         {"method request", "7.0.0", kReplicated,
           "Serves kiwi-ctl create and recover on a node without a raft port."},
          {.for_recovery = true}),
     Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Bootstraps or joins a cluster."),

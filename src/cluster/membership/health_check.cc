@@ -8,10 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/coding.h"
-#include "base/fields.h"
 #include "cluster/membership/impl.h"
-#include "cluster/membership/peer_router.h"
 #include "commands/scripting/lua/watch.h"
 #include "request/admission.h"
 #include "request/engine.h"
@@ -35,6 +32,10 @@ constexpr int64_t kStallWhileApplyingMs = 10'000;
 constexpr int64_t kShortRoundMs = 250;
 // After a start, clients wait this long for the first contact with a leader.
 constexpr int64_t kContactPauseMs = 300;
+
+// Sends the caller's summary. Returns the reason why the member cannot accept writes as the leader,
+// or an empty string.
+constexpr rpc::Method<MemberHealth, std::string> kAskHealth{"members.health", 10s};
 
 // --- the kinds of conditions ---
 
@@ -136,30 +137,25 @@ void CatchUpTracker::OnRead(int64_t asked_ms, int64_t now_ms) {
   round_end_ms_ = now_ms;
 }
 
+HealthCheck::HealthCheck(const LocalNode& local,
+                         std::function<void(health::ConditionList&)> check_others)
+    : local_(local), check_others_(std::move(check_others)) {
+  if (local_.cluster == nullptr) return;
+  local_.cluster->calls().Serve(kAskHealth, [this](raft::NodeId from, MemberHealth sender) {
+    const bool leads = local_.node().is_leader();
+    MutexLock lock(mu_);
+    members_[from] = std::move(sender);
+    return leads ? write_fault_ : "it is no longer the leader";
+  });
+}
+
 // --- probing ---
-
-// A linearizable read that deletes itself when it is answered.
-class HealthCheck::ReadProbe final : public raft::ReadWaiter {
- public:
-  ReadProbe(HealthCheck* check, int64_t asked_ms) : check_(check), asked_ms_(asked_ms) {}
-  void ReadReady(raft::ReadProof) override { End(/*completed=*/true); }
-  void ReadRefused() override { End(/*completed=*/false); }
-
- private:
-  void End(bool completed) {
-    const std::unique_ptr<ReadProbe> self(this);
-    check_->OnReadProbed(asked_ms_, completed);
-  }
-
-  HealthCheck* const check_;
-  const int64_t asked_ms_;
-};
 
 int64_t HealthCheck::NowMs() const { return local_.clock->MonotonicNs() / kNsPerMs; }
 
 Status HealthCheck::Start() {
   Tick();
-  return thread_.Start("kiwi-health", kHealthTickMs, [this] { Tick(); });
+  return thread_.Start(kHealthTickMs * 1ms, [this] { Tick(); });
 }
 
 void HealthCheck::SetReplayingAlone(bool replaying) {
@@ -179,7 +175,7 @@ void HealthCheck::Tick() {
   if (now_ms < next_question_ms_ && own.conditions == sent_.conditions) return;
   next_question_ms_ = now_ms + interval_ms;
   sent_ = own;
-  AskMembers(now_ms, own);
+  AskMembers(own);
 }
 
 void HealthCheck::ProbeRead(int64_t now_ms) {
@@ -187,7 +183,8 @@ void HealthCheck::ProbeRead(int64_t now_ms) {
   // The only member may read at any time, so this also asks whether its applier keeps up.
   if (node.ReadAllowed() && node.applied_index() >= node.GetStatus().commit_index)
     return OnReadProbed(now_ms, /*completed=*/true);
-  node.AwaitRead(std::make_unique<ReadProbe>(this, now_ms).release());
+  node.ReadBarrier().OnReady(
+      [this, now_ms](const Status& passed) { OnReadProbed(now_ms, passed.ok()); });
 }
 
 void HealthCheck::OnReadProbed(int64_t asked_ms, bool completed) {
@@ -210,35 +207,17 @@ void HealthCheck::OnReadProbed(int64_t asked_ms, bool completed) {
   if (recovered) thread_.Wake();
 }
 
-// A question is a timestamp, followed by the sender's MemberHealth. Version 0.9 sends and reads
-// only the timestamp. An answer repeats the timestamp, followed by the reason why writes fail, if
-// any.
-void HealthCheck::AskMembers(int64_t now_ms, const MemberHealth& own) {
+void HealthCheck::AskMembers(const MemberHealth& own) {
   if (local_.cluster == nullptr) return;
-  std::string question;
-  PutFixed(&question, now_ms);
-  Put(&question, own);
-  raft::Transport& transport = local_.cluster->transport();
-  for (const raft::PeerLinkStats& link : transport.stats()) {
-    // A question that cannot be sent shows as a missing answer.
-    if (link.service_connected) (void)transport.SendService(link.id, kHealthKind, question);
+  peers::PeerCalls& calls = local_.cluster->calls();
+  for (const raft::NodeId peer : calls.connected()) {
+    calls.Call(peer, kAskHealth, own, [this, peer](const Result<std::string>& fault) {
+      if (!fault.ok() || peer != local_.node().leader()) return;
+      MutexLock lock(mu_);
+      probes_.leader_fault = *fault;
+      if (fault->empty()) ++probes_.leader_accepts;
+    });
   }
-}
-
-std::string HealthCheck::Answer(raft::NodeId from, std::string_view question) {
-  std::string answer(question.substr(0, sizeof(int64_t)));
-  const std::optional<MemberHealth> sender = Decode<MemberHealth>(question.substr(answer.size()));
-  const bool leads = local_.node().is_leader();
-  MutexLock lock(mu_);
-  if (sender) members_[from] = *sender;
-  return answer + (leads ? write_fault_ : "it is no longer the leader");
-}
-
-void HealthCheck::OnAnswer(raft::NodeId from, std::string_view answer) {
-  if (from != local_.node().leader() || answer.size() < sizeof(int64_t)) return;
-  MutexLock lock(mu_);
-  probes_.leader_fault = answer.substr(sizeof(int64_t));
-  if (probes_.leader_fault.empty()) ++probes_.leader_accepts;
 }
 
 // --- the checks ---
@@ -480,6 +459,7 @@ void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex a
   local_.gate->SetReadFault(read_fault != nullptr
                                 ? fmt::format("{}: {}", read_fault->kind->name, read_fault->message)
                                 : "");
+  stalled_ = read_fault != nullptr && conditions.Find(kBusy) == nullptr;
   // Clients may come in only now that the gate is set.
   if (ends_pause_) pauses_clients_ = false;
 

@@ -24,7 +24,7 @@
 #include "base/health/conditions.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
-#include "base/thread.h"
+#include "base/runtime/service.h"
 #include "cluster/membership/local_node.h"
 #include "raft/core/types.h"
 
@@ -67,18 +67,15 @@ class CatchUpTracker {
 // A replay that ends within this time is only a pause for clients. After it, they get LOADING.
 inline constexpr int64_t kLoadingPauseMs = 1000;
 
-// Thread-safe, except for Start and Stop.
+// Thread-safe, except for Start. The Raft node must stop before this object is destroyed.
 class HealthCheck {
  public:
   // `check_others` adds the rows of the features outside this folder. It runs on any thread that
   // calls Current, so it must not block or lock the keyspace.
-  HealthCheck(const LocalNode& local, std::function<void(health::ConditionList&)> check_others)
-      : local_(local), check_others_(std::move(check_others)) {}
+  HealthCheck(const LocalNode& local, std::function<void(health::ConditionList&)> check_others);
 
   // Runs the first check, and starts the thread that repeats it. The Raft node must be open.
   Status Start();
-  // Stops the thread. The Raft node must stop before this object is destroyed.
-  void Stop() { thread_.Stop(); }
   void NoteShutdown() { shutting_down_ = true; }
   // While set, the node counts as loading. For a sole voter that is replaying a long log.
   void SetReplayingAlone(bool replaying);
@@ -89,20 +86,16 @@ class HealthCheck {
   // Returns true during the first moments after a start, while new clients should wait in the
   // listen backlog because the node is about to catch up.
   bool pauses_clients() const { return pauses_clients_; }
+  // Returns true while reads fail for another reason than a long command, which ends by itself.
+  bool stalled() const { return stalled_; }
   // Returns the first condition with health::kNodeFault as of the last check, or an empty string.
   std::string node_fault() const KIWI_EXCLUDES(mu_);
-  // Returns nullopt if the member is unreachable, or runs a version that sends no summary.
+  // Returns nullopt if the member is unreachable.
   std::optional<MemberHealth> HealthOf(raft::NodeId id) const KIWI_EXCLUDES(mu_);
-
-  // Handles a member's kHealthKind request, and returns the reply. Never blocks.
-  std::string Answer(raft::NodeId from, std::string_view question) KIWI_EXCLUDES(mu_);
-  // Handles the reply to a kHealthKind request. Never blocks.
-  void OnAnswer(raft::NodeId from, std::string_view answer) KIWI_EXCLUDES(mu_);
 
   void AddStats(metrics::Report& out) KIWI_EXCLUDES(check_mu_, mu_);
 
  private:
-  class ReadProbe;
   struct Probes {
     uint64_t reads = 0;    // Completed read probes.
     int64_t read_ms = 0;   // When the last one completed.
@@ -124,7 +117,7 @@ class HealthCheck {
   void Tick() KIWI_EXCLUDES(check_mu_, mu_);
   void ProbeRead(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void OnReadProbed(int64_t asked_ms, bool completed) KIWI_EXCLUDES(mu_);
-  void AskMembers(int64_t now_ms, const MemberHealth& own);
+  void AskMembers(const MemberHealth& own) KIWI_EXCLUDES(mu_);
 
   void CheckState(const raft::NodeStatus& status) KIWI_REQUIRES(check_mu_);
   void CheckCatchingUp(const raft::NodeStatus& status, const Probes& probes, int64_t now_ms)
@@ -145,6 +138,7 @@ class HealthCheck {
   std::atomic<bool> shutting_down_{false};
   std::atomic<bool> replaying_alone_{false};
   std::atomic<bool> pauses_clients_{true};
+  std::atomic<bool> stalled_{false};
 
   // Held during a check, which takes the locks of many other components.
   Mutex check_mu_;
@@ -169,7 +163,7 @@ class HealthCheck {
   int64_t next_probe_ms_ = 0;
   int64_t next_question_ms_ = 0;
   MemberHealth sent_;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-health", local_.runtime(), runtime::Phase::kAfterDrain};
 };
 
 }  // namespace kiwi::membership

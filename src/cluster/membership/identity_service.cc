@@ -16,15 +16,16 @@
 
 #include <algorithm>
 #include <chrono>
-#include <thread>
 #include <utility>
 
 #include "base/check.h"
 #include "base/host.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "base/scheduler/worker_pool.h"
+#include "base/runtime/runtime.h"
 #include "cluster/membership/impl.h"
+#include "cluster/membership/remote_nodes.h"
+#include "commands/acl/file.h"
 #include "keyspace/keyspace.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
@@ -59,25 +60,6 @@ constexpr std::chrono::milliseconds kListenPause{10};
 constexpr auto kEntropy = [] { return EntropySeed(); };
 
 Status Restarting() { return {StatusCode::kBusy, "the node is restarting with a new join token"}; }
-
-Result<std::string> AsReply(const Status& status) {
-  if (status.ok()) return std::string();
-  return status;
-}
-
-// Returns the request's name in the audit log, or "" if the request is not audited. Routine
-// requests are not audited. For a file transfer, only the first piece is.
-std::string_view AuditedName(const identity::Request& request) {
-  if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
-    return read->offset == 0 ? "read-data" : "";
-  if (std::holds_alternative<identity::ReadShared>(request) ||
-      std::holds_alternative<identity::ReadUsers>(request))
-    return "read-users";
-  if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
-  if (std::holds_alternative<identity::Fence>(request)) return "fence";
-  if (std::holds_alternative<identity::Introduce>(request)) return "address";
-  return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
-}
 
 std::string ClientAddresses(const NodeView& node) {
   std::string addresses;
@@ -135,16 +117,47 @@ const raft::Member* FindAsker(const raft::Membership& membership, const NodeView
 
 }  // namespace
 
-IdentityService::IdentityService(const LocalNode& local, const raft::Member& self,
-                                 identity::Peers peers, acl::AuditLog* audit)
-    : local_(local),
+IdentityService::IdentityService(const LocalNode& local, raft::Calls* calls,
+                                 const raft::Member& self, identity::Peers peers,
+                                 acl::AuditLog* audit)
+    : rpc::Server([this](const rpc::Spec& method) {
+        // Take answers a repeated token by itself.
+        return restarting_ && method.name != identity::kAdopt.name ? Restarting() : Status();
+      }),
+      identity::Nodes(local.Never()),
+      local_(local),
       self_(local.cluster != nullptr ? local.cluster->self() : self),
       peers_(std::move(peers)),
       audit_(audit),
+      calls_(calls),
       next_start_([this] { return NextStart{peers_, local_.engine->disk().shared_keys()}; }) {
-  if (local_.cluster == nullptr) return;
-  remote_.emplace(&local_.cluster->transport().calls(), &local_.cluster->stopping());
-  local_.cluster->transport().calls().SetCallee(raft::CallService::kIdentity, this);
+  if (calls_ != nullptr) calls_->SetCallee(raft::CallService::kIdentity, this);
+  // Hello does not wait for the admin thread, or two such threads could wait for each other.
+  Serve(identity::kHello, std::bind_front(&IdentityService::OnHello, this));
+  Serve(identity::kAskToJoin, std::bind_front(&IdentityService::Admit, this), admin());
+  Serve(identity::kCheckRestart, std::bind_front(&IdentityService::CheckRestart, this), admin());
+  ServeAudited(identity::kAdopt, "adopt", std::bind_front(&IdentityService::Take, this));
+  ServeAudited(identity::kFence, "fence", [this](const identity::Fence& fence) {
+    return fence.IsStaleFor(OwnView())
+               ? Invalid("another recovery has ended the generation of this plan")
+               : Fence(fence.successor);
+  });
+  ServeAudited(identity::kIntroduce, "address",
+               std::bind_front(&IdentityService::NoteIntroduction, this));
+  ServeAudited(identity::kReadUsers, "read-users", [this] { return local_.engine->ReadUsers(); });
+  ServeAudited(identity::kReadDefinitions, "read-users",
+               [this]() -> Result<std::string> { return local_.engine->ReadDefinitions(); });
+  ServeAudited(identity::kReadUsersFile, "read-users",
+               [this]() -> Result<std::vector<std::string>> {
+                 return local_.configured_users->MakeEditedUsersCommand();
+               });
+  const auto stage_own = [this] { return Stage([this] { return local_.engine->StageOwn(); }); };
+  Serve(identity::kStageOwn, stage_own, admin());
+  const auto write = [this](const identity::StagedPiece& piece) {
+    return Stage([&] { return local_.engine->disk().staged().Write(piece.offset, piece.bytes); });
+  };
+  Serve(identity::kWriteStaged, write, admin());
+  Serve(identity::kReadStaged, std::bind_front(&IdentityService::ReadStaged, this), admin());
 }
 
 void IdentityService::Start() {
@@ -153,17 +166,19 @@ void IdentityService::Start() {
   seeks_token_ =
       self.uninitialized() && (peers_.bootstrap || (peers_.may_add && !self.peers.listed.empty()));
   if (self.fenced_by != 0) local_.Retire();
-  if (self.uninitialized() && !remote_) (void)Enter(self);
+  if (self.uninitialized() && calls_ == nullptr) (void)Enter(self);
   UpdateGate(self);
 }
 
-bool IdentityService::MustListen() const { return remote_ && identity::MustListen(OwnView()); }
+bool IdentityService::MustListen() const {
+  return local_.cluster != nullptr && identity::MustListen(OwnView());
+}
 
 void IdentityService::Listen() {
-  const int64_t end_ns = SystemClock().MonotonicNs() + kListenNs;
-  while (MustListen() && !restarting_ && SystemClock().MonotonicNs() < end_ns) {
+  const runtime::Deadline deadline = runtime::System().After(kListenNs * 1ns);
+  while (MustListen() && !restarting_ && !deadline.expired()) {
     Greet(OwnView());
-    std::this_thread::sleep_for(kListenPause);
+    deadline.Pause(kListenPause);
   }
 }
 
@@ -187,7 +202,7 @@ NodeView IdentityService::OwnView() const {
   view.peers = CurrentPeers();
   view.removed = local_.cluster != nullptr && local_.cluster->removed();
   const int64_t now_ns = local_.clock->MonotonicNs();
-  view.listening = remote_ && view.uninitialized() && now_ns - started_ns_ < kListenNs;
+  view.listening = calls_ != nullptr && view.uninitialized() && now_ns - started_ns_ < kListenNs;
   // A node that may have lost entries may also have lost members. A recovery must survey them, or
   // it would fence the real cluster in favour of an older copy.
   if (view.maybe_short && local_.cluster != nullptr) {
@@ -268,7 +283,7 @@ void IdentityService::UpdateGate(const NodeView& self) {
 void IdentityService::Maintain() {
   const NodeView self = OwnView();
   UpdateGate(self);
-  if (!remote_ || restarting_) return;
+  if (local_.cluster == nullptr || restarting_) return;
   if (!self.uninitialized()) {
     Greet(self);
     if (!AsksAgain(local_, self)) return;
@@ -290,8 +305,8 @@ void IdentityService::Greet(const NodeView& self) {
   if (self.removed || now_ns < next_greeting_ns_) return;
   next_greeting_ns_ = now_ns + kGreetingIntervalNs;
   const auto greet = [&](const Address& address, raft::NodeId id) {
-    remote_->Send(address, id, identity::Hello{self}, [this](const Result<std::string>& reply) {
-      if (const auto other = reply.ok() ? Decode<NodeView>(*reply) : std::nullopt) Meet(*other);
+    RemoteNodes(calls_, id).Call(address, identity::kHello, {self}, [this](const auto& other) {
+      if (other.ok()) Meet(*other);
     });
   };
   for (const raft::Member& member : self.membership.members) {
@@ -357,77 +372,45 @@ Status IdentityService::NoteIntroduction(const identity::Introduce& introduction
   return {};
 }
 
-void IdentityService::OnCall(raft::CallMessage message, Reply reply) {
-  std::optional<identity::Request> request = Decode<identity::Request>(message.body);
-  if (!request) {
-    return reply(EncodeIdentityReply(Status(StatusCode::kSerialization, "a request is malformed")));
-  }
-  // Answer Hello on this thread instead of the admin thread. Otherwise, two nodes' admin threads
-  // could deadlock, each waiting for the other's answer. ReadJob reports on that thread's work.
-  if (std::holds_alternative<identity::Hello>(*request) ||
-      std::holds_alternative<identity::ReadJob>(*request))
-    return reply(EncodeIdentityReply(Serve(*request)));
-  const bool posted = local_.cluster->admin().Post(
-      [this, reply, request = *std::move(request)] { reply(EncodeIdentityReply(Serve(request))); });
-  if (!posted) reply(EncodeIdentityReply(Status(StatusCode::kBusy, "too many requests wait")));
+void IdentityService::OnCall(std::string_view method, std::string request, Reply reply) {
+  Dispatch(method, /*from=*/0, std::move(request),
+           [reply = std::move(reply)](Result<std::string> result) { reply({std::move(result)}); });
 }
 
-std::vector<Result<std::string>> IdentityService::CallEach(std::span<const Address> addresses,
-                                                           const identity::Request& request) {
-  if (addresses.size() == 1 && addresses.front() == AddressOf(self_)) return {Serve(request)};
-  if (remote_) return remote_->CallEach(addresses, request);
-  std::vector<Result<std::string>> replies;
-  for (const Address& address : addresses)
-    replies.push_back(address == AddressOf(self_) ? Serve(request)
-                                                  : local_.RequireCluster().status());
-  return replies;
+void IdentityService::Send(const Address& to, const rpc::Spec& method, std::string request,
+                           rpc::Done<std::string> done) {
+  if (to == AddressOf(self_))
+    return DispatchHere(method.name, /*from=*/0, std::move(request), std::move(done));
+  if (calls_ == nullptr) return done(local_.RequireCluster().status());
+  RemoteNodes(calls_).Send(to, method, std::move(request), std::move(done));
 }
 
-Result<std::string> IdentityService::Serve(const identity::Request& request) {
-  if (const std::string_view name = AuditedName(request);
-      !name.empty() && !OwnView().uninitialized()) {
-    audit_->AddRecovery(name);
-    KIWI_LOG(kInfo, "serving a request of a recovery request={}", name);
+runtime::Service* IdentityService::admin() const {
+  return local_.cluster != nullptr ? &local_.cluster->admin() : nullptr;
+}
+
+void IdentityService::Audit(std::string_view action) {
+  if (OwnView().uninitialized()) return;
+  audit_->AddRecovery(action);
+  KIWI_LOG(kInfo, "serving a request of a recovery request={}", action);
+}
+
+Result<NodeView> IdentityService::OnHello(const identity::Hello& hello) {
+  if (hello.from && local_.cluster != nullptr) Meet(*hello.from);
+  NodeView view = View();
+  if (hello.from && identity::IsForeignCaller(view, *hello.from)) {
+    MutexLock lock(mu_);
+    foreign_caller_ = AddressOf(hello.from->self);
+    foreign_caller_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
   }
-  if (const auto* const adopt = std::get_if<identity::Adopt>(&request))
-    return AsReply(Take(adopt->token));
+  // Start accepting clients before replying: once the caller sees from the reply that this node has
+  // data, it will report the node as serving.
+  if (local_.gate->state() != identity::State::kServing) UpdateGate(view);
+  if (hello.whole_record && view.record) view.record = local_.engine->disk().identity().token;
+  // Check again: if a join token was accepted meanwhile, view.record may already hold the token for
+  // the next start.
   if (restarting_) return Restarting();
-  if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
-    if (hello->from && remote_) Meet(*hello->from);
-    // Start accepting clients before replying: once the caller sees from the reply that this node
-    // has data, it will report the node as serving.
-    NodeView view = View();
-    if (hello->from && identity::IsForeignCaller(view, *hello->from)) {
-      MutexLock lock(mu_);
-      foreign_caller_ = AddressOf(hello->from->self);
-      foreign_caller_until_ns_ = local_.clock->MonotonicNs() + kCallerNs;
-    }
-    if (local_.gate->state() != identity::State::kServing) UpdateGate(view);
-    if (hello->whole_record && view.record) view.record = local_.engine->disk().identity().token;
-    // Check again: if a join token was accepted meanwhile, view.record may already hold the token
-    // for the next start.
-    if (restarting_) return Restarting();
-    return Encode(view);
-  }
-  if (std::holds_alternative<identity::StoreJob>(request) ||
-      std::holds_alternative<identity::ReadJob>(request))
-    return serve_job_(request);
-  if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
-  if (const auto* const fence = std::get_if<identity::Fence>(&request)) {
-    return AsReply(fence->IsStaleFor(OwnView())
-                       ? Invalid("another recovery has ended the generation of this plan")
-                       : Fence(fence->successor));
-  }
-  if (const auto* const introduction = std::get_if<identity::Introduce>(&request))
-    return AsReply(NoteIntroduction(*introduction));
-  if (const auto* const check = std::get_if<identity::CheckRestart>(&request))
-    return CheckRestart(check->needs_keys);
-  if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();
-  if (std::holds_alternative<identity::Waive>(request))
-    return AsReply(waive_ ? waive_() : Invalid("the node is no part of a shard"));
-  if (std::holds_alternative<identity::ReadShared>(request))
-    return read_shared_ ? read_shared_() : AsReply(Invalid("the node is no part of a shard"));
-  return Stage(request);
+  return view;
 }
 
 // --- This node's disk ---
@@ -444,7 +427,9 @@ Status IdentityService::Enter(const NodeView& self) {
     status = TakeRecordOf(offer->address);
     step.condition = {State::kUninitialized, std::string(status.message())};
   } else if (step.action == identity::Step::Action::kAsk) {
+    if (asking_.exchange(true)) return {StatusCode::kBusy, "this node is already asking to join"};
     status = AskForToken(self, step.leader);
+    asking_ = false;
     step.condition.reason += " (" + std::string(status.message()) + ")";
     if (status.code() == StatusCode::kInvalidArgument)
       step.condition.advice = identity::Advice::kAdd;
@@ -471,14 +456,12 @@ Status IdentityService::TakeRecordOf(const Address& initial_member) {
 // Asks the leader to admit this node. Admission changes the membership, so this first checks that
 // the node would be able to restart.
 Status IdentityService::AskForToken(NodeView self, const Address& leader) {
-  MutexLock lock(ask_mu_);
   if (restarting_) return Restarting();
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers.cluster_enabled = start.peers.cluster_enabled;
   self.peers.bootstrap = start.peers.bootstrap;
-  KIWI_ASSIGN_OR_RETURN(const std::string reply, Call(leader, identity::Ask{std::move(self)}));
-  const std::optional<JoinToken> token = Decode<JoinToken>(reply);
-  return token ? Take(*token) : Invalid("a join token is malformed");
+  KIWI_ASSIGN_OR_RETURN(const JoinToken token, Ask(leader, identity::kAskToJoin, self));
+  return Take(token);
 }
 
 Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity::Surveyed> others,
@@ -500,7 +483,6 @@ Status IdentityService::Bootstrap(const NodeView& self, std::span<const identity
 }
 
 Status IdentityService::Create(std::vector<Address> others) {
-  const scheduler::WorkerPool::LongWait wait;
   if (restarting_) return Restarting();
   if (others.empty()) others = CurrentPeers().listed;
   while (true) {
@@ -508,15 +490,14 @@ Status IdentityService::Create(std::vector<Address> others) {
     const NodeView self = OwnView();
     if (!self.listening && identity::CheckListened(nodes).ok())
       return Bootstrap(self, nodes, /*automatic=*/false);
-    if (local_.draining()) return {StatusCode::kBusy, "the node is shutting down"};
-    std::this_thread::sleep_for(kListenPause);
+    if (!local_.Never().Pause(kListenPause))
+      return {StatusCode::kBusy, "the node is shutting down"};
   }
 }
 
 Status IdentityService::Join(const std::vector<Address>& contacts) {
-  const scheduler::WorkerPool::LongWait wait;
   KIWI_RETURN_IF_ERROR(local_.RequireCluster().status());
-  const int64_t deadline_ns = local_.clock->MonotonicNs() + kJoinNs;
+  const runtime::Deadline deadline = local_.After(kJoinNs * 1ns);
   while (!restarting_) {
     NodeView self = OwnView();
     if (!self.uninitialized())
@@ -526,11 +507,8 @@ Status IdentityService::Join(const std::vector<Address>& contacts) {
     self.peers.bootstrap = false;
     Status asked = Enter(self);
     if (asked.code() == StatusCode::kConfig) return Invalid(std::string(asked.message()));
-    if (asked.ok() || asked.code() == StatusCode::kInvalidArgument || local_.draining() ||
-        local_.clock->MonotonicNs() > deadline_ns) {
+    if (asked.ok() || asked.code() == StatusCode::kInvalidArgument || !deadline.Pause(kJoinPause))
       return asked;
-    }
-    std::this_thread::sleep_for(kJoinPause);
   }
   return Restarting();
 }
@@ -542,11 +520,11 @@ Result<NextStart> IdentityService::ReadNextStart() const {
                 "it could not start again: " + std::string(start.status().message()));
 }
 
-Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
+Result<identity::Peers> IdentityService::CheckRestart(bool needs_keys) const {
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   KIWI_RETURN_IF_ERROR(local_.engine->disk().CheckFreeSpace());
   if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->disk().needed_keys()));
-  return Encode(start.peers);
+  return start.peers;
 }
 
 Status IdentityService::Take(const JoinToken& token) {
@@ -577,8 +555,8 @@ Status IdentityService::Take(const JoinToken& token) {
   local_.Retire();
   UpdateGate(self);
   Status status = local_.engine->disk().SetIdentity(next);
-  const bool posted = remote_ && local_.cluster->admin().Post([this] {
-    std::this_thread::sleep_for(kReplyPause);
+  const bool posted = admin() != nullptr && admin()->Post([this] {
+    runtime::Pause(kReplyPause);
     restart_();
   });
   if (!posted) restart_();
@@ -597,7 +575,6 @@ Status IdentityService::Fence(const raft::Membership& successor) {
   return status;
 }
 
-// Version 0.9 ignores Identity::forked, and stays stopped because of Identity::fenced_by.
 void IdentityService::FenceFork() {
   MutexLock lock(disk_mu_);
   datadir::Identity fenced = local_.engine->disk().identity();
@@ -609,16 +586,18 @@ void IdentityService::FenceFork() {
   UpdateGate(OwnView());
 }
 
-Result<std::string> IdentityService::Stage(const identity::Request& request) {
+Result<std::string> IdentityService::ReadStaged(uint64_t offset) {
+  if (offset == 0) Audit("read-data");
   MutexLock lock(disk_mu_);
   if (restarting_) return Restarting();
-  if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
-    return local_.engine->disk().staged().Read(read->offset);
+  return local_.engine->disk().staged().Read(offset);
+}
+
+Result<std::string> IdentityService::Stage(FunctionRef<Status()> write) {
+  MutexLock lock(disk_mu_);
+  if (restarting_) return Restarting();
   staging_until_ns_ = local_.clock->MonotonicNs() + kRestartNs;
-  const auto* const write = std::get_if<identity::WriteStaged>(&request);
-  const Status status = write != nullptr
-                            ? local_.engine->disk().staged().Write(write->offset, write->bytes)
-                            : local_.engine->StageOwn();
+  const Status status = write();
   Result<std::string> name = local_.engine->disk().RefreshStaged();
   KIWI_RETURN_IF_ERROR(status);
   return name;
@@ -626,7 +605,7 @@ Result<std::string> IdentityService::Stage(const identity::Request& request) {
 
 // --- Other nodes' disks ---
 
-Result<std::string> IdentityService::Admit(const NodeView& node) {
+Result<JoinToken> IdentityService::Admit(const NodeView& node) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   if (!local_.node().is_leader()) return cluster->manager().NotLeader();
   if (cluster->set().IsSurplus(node.self.raft_host)) {
@@ -651,7 +630,7 @@ Result<std::string> IdentityService::Admit(const NodeView& node) {
     token.membership.Put(named);
   }
   KIWI_RETURN_IF_ERROR(Commit(token));
-  return Encode(token);
+  return token;
 }
 
 // Adds the node named in `token` to the cluster as a learner, and then stores the committed
@@ -675,7 +654,6 @@ Status IdentityService::Commit(JoinToken& token) {
 }
 
 Status IdentityService::Replace(raft::NodeId id, Address address) {
-  const scheduler::WorkerPool::LongWait wait;
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   KIWI_RETURN_IF_ERROR(cluster->manager().PrepareToLose(id, /*force=*/false));
   const raft::Membership membership = local_.node().membership();
@@ -684,13 +662,11 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   if (address.port == 0) address = AddressOf(*known);
   // Wait up to kRestartNs for the target node to answer. It may have asked to join on its own, in
   // which case it is restarting now.
-  const int64_t deadline_ns = local_.clock->MonotonicNs() + kRestartNs;
+  const runtime::Deadline deadline = local_.After(kRestartNs * 1ns);
   std::optional<NodeView> node;
-  while (true) {
+  do {
     node = identity::Survey(*this, {&address, 1}).front().view;
-    if (node || local_.draining() || local_.clock->MonotonicNs() > deadline_ns) break;
-    std::this_thread::sleep_for(kJoinPause);
-  }
+  } while (!node && deadline.Pause(kJoinPause));
   if (!node) {
     return cluster->manager().PutLearner({.id = id,
                                           .raft_host = address.host,
@@ -701,7 +677,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   KIWI_RETURN_IF_ERROR(Commit(token));
-  const Status taken = Call(address, identity::Adopt{token}).status();
+  const Status taken = Ask(address, identity::kAdopt, token).status();
   // Ignore a failed Adopt if the target node has meanwhile asked to join on its own. In that case,
   // the membership has a different disk id for it than the token does.
   const raft::Membership now = local_.node().membership();

@@ -15,10 +15,10 @@
 
 #include "base/mutex.h"
 #include "cluster/membership/local_node.h"
-#include "cluster/membership/remote_nodes.h"
 #include "commands/acl/audit_log.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/protocol.h"
+#include "raft/transport/calls.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::membership {
@@ -30,13 +30,14 @@ struct NextStart {
   std::shared_ptr<const storage::Keyring> keys;
 };
 
-// Thread-safe. Every node has this service, even without a raft.port.
-class IdentityService final : private raft::Callee, private identity::Nodes {
+// The carrier of the identity methods (base/rpc). Thread-safe. Every node has this service, even
+// without a raft.port.
+class IdentityService final : public rpc::Server, private raft::Callee, private identity::Nodes {
  public:
-  // `audit` must outlive the service. Create the service before the transport starts, and destroy
-  // it after the transport has stopped.
-  IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
-                  acl::AuditLog* audit);
+  // `calls` is null without a raft.port. The pointers must outlive the service. Create the service
+  // before the transport starts, and destroy it after the transport has stopped.
+  IdentityService(const LocalNode& local, raft::Calls* calls, const raft::Member& self,
+                  identity::Peers peers, acl::AuditLog* audit);
 
   // Call the setters before Start. `view` supplies the value of NodeView::shard, and must not
   // block. Its argument is true if the disk is intact.
@@ -44,18 +45,28 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // `read` loads the configuration as a restart would, and fails if that configuration would keep
   // the server from starting. `read` may block.
   void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
-  void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
-  void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
   // `note` receives the nodes of each Introduce request.
   void SetIntroductionHandler(std::function<void(std::span<const identity::Whereabouts>)> note) {
     note_whereabouts_ = std::move(note);
   }
-  // `serve` answers StoreJob, for which it may block, and ReadJob, for which it must not.
-  void SetJobHandler(std::function<Result<std::string>(const identity::Request&)> serve) {
-    serve_job_ = std::move(serve);
-  }
   // `restart` requests a clean restart of the process.
   void SetRestartHandler(std::function<void()> restart) { restart_ = std::move(restart); }
+  // Returns the service for handlers that may block. Without a raft.port, there is none.
+  runtime::Service* admin() const;
+  // Serves a step of a recovery on admin(), and records `action` in the audit log for each call.
+  template <typename Request, typename Response, typename Handler>
+  void ServeAudited(const rpc::Method<Request, Response>& method, std::string_view action,
+                    Handler handler) {
+    const auto audited = [this, action, handler]([[maybe_unused]] const Request& request) {
+      Audit(action);
+      if constexpr (std::is_same_v<Request, rpc::Nothing>) {
+        return handler();
+      } else {
+        return handler(request);
+      }
+    };
+    Serve(method, audited, admin());
+  }
   // Call this after starting the Raft node, and before starting the transport. Clients may already
   // be using the service, because a sole voter accepts them during its replay.
   void Start();
@@ -93,7 +104,6 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // The following methods block on the disk and on other nodes. Their errors are those that the
   // corresponding RAFT commands report.
 
-  Result<std::string> Serve(const identity::Request& request);
   // Bootstraps a new cluster that consists of this uninitialized node and `others`.
   Status Create(std::vector<Address> others);
   // Joins this uninitialized node to the cluster that `contacts` belong to. Keeps trying for up to
@@ -105,9 +115,11 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Status Replace(raft::NodeId id, Address address);
 
  private:
-  void OnCall(raft::CallMessage message, Reply reply) override;
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const identity::Request& request) override;
+  void OnCall(std::string_view method, std::string request, Reply reply) override;
+  void Send(const Address& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override;
+  void Audit(std::string_view action);
+  Result<identity::NodeView> OnHello(const identity::Hello& hello) KIWI_EXCLUDES(mu_);
 
   identity::Peers CurrentPeers() const;
   // Like View, but does not fill in NodeView::shard.
@@ -119,29 +131,28 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   Status NoteIntroduction(const identity::Introduce& introduction);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
   Status TakeRecordOf(const Address& initial_member);
-  Status AskForToken(identity::NodeView self, const Address& leader) KIWI_EXCLUDES(ask_mu_);
+  Status AskForToken(identity::NodeView self, const Address& leader);
   Status Bootstrap(const identity::NodeView& self, std::span<const identity::Surveyed> others,
                    bool automatic);
   Result<NextStart> ReadNextStart() const;
-  Result<std::string> CheckRestart(bool needs_keys) const;
+  Result<identity::Peers> CheckRestart(bool needs_keys) const;
   Status Take(const identity::JoinToken& token) KIWI_EXCLUDES(disk_mu_, mu_);
   Status Fence(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
   void FenceFork() KIWI_EXCLUDES(disk_mu_);
-  Result<std::string> Admit(const identity::NodeView& node);
+  Result<identity::JoinToken> Admit(const identity::NodeView& node);
   Status Commit(identity::JoinToken& token);
-  Result<std::string> Stage(const identity::Request& request) KIWI_EXCLUDES(disk_mu_);
+  Result<std::string> ReadStaged(uint64_t offset) KIWI_EXCLUDES(disk_mu_);
+  // Changes the staged file with `write`, and returns its name.
+  Result<std::string> Stage(FunctionRef<Status()> write) KIWI_EXCLUDES(disk_mu_);
 
   const LocalNode local_;
   const raft::Member self_;
   const identity::Peers peers_;
   acl::AuditLog* const audit_;
-  std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
+  raft::Calls* const calls_;  // Null without a raft.port.
   std::function<std::string(bool)> shard_view_;
   std::function<Result<NextStart>()> next_start_;
-  std::function<Status()> waive_;
-  std::function<std::string()> read_shared_;
   std::function<void(std::span<const identity::Whereabouts>)> note_whereabouts_;
-  std::function<Result<std::string>(const identity::Request&)> serve_job_;
   std::function<void()> restart_;
   std::atomic<int64_t> started_ns_{0};
   // The node started uninitialized, and can become a member without an operator.
@@ -151,10 +162,10 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   std::atomic<int64_t> staging_until_ns_{0};
   // The node has accepted a join token, and becomes a member when it restarts.
   std::atomic<bool> restarting_{false};
-
-  // Held from requesting a join token until accepting it, because a second request could make the
+  // Set from requesting a join token until accepting it, because a second request could make the
   // leader admit this node again, which would invalidate the first token.
-  Mutex ask_mu_;
+  std::atomic<bool> asking_{false};
+
   Mutex disk_mu_;  // Serializes changes to the identity file and the staged file.
   mutable Mutex mu_;
   Address caller_ KIWI_GUARDED_BY(mu_);

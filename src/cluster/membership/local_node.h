@@ -2,10 +2,13 @@
 #pragma once
 
 #include "base/clock.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/membership/cluster.h"
-#include "request/dispatcher.h"
 
+namespace kiwi::acl {
+class ConfiguredUsers;
+}
 namespace kiwi::request {
 class ClientGate;
 class Engine;
@@ -21,12 +24,16 @@ struct LocalNode {
   request::Engine* engine = nullptr;
   Cluster* cluster = nullptr;  // null without a raft.port
   request::ClientGate* gate = nullptr;
-  const request::Dispatcher* dispatcher = nullptr;
   Clock* clock = nullptr;
+  const acl::ConfiguredUsers* configured_users = nullptr;
 
   raft::Node& node() const;
+  runtime::Runtime* runtime() const;
   // Returns true while the server is shutting down.
-  bool draining() const { return dispatcher->draining(); }
+  bool draining() const { return *runtime()->stopping(); }
+  // Return deadlines that also end when the server shuts down.
+  runtime::Deadline After(runtime::Duration timeout) const;
+  runtime::Deadline Never() const;
   // Permanently stops this node from participating in its cluster. Never blocks.
   void Retire() const;
   // Returns `cluster`, or kUnavailable if this node has no raft.port.

@@ -135,13 +135,13 @@ Status MembershipAdmin::SetAddress(uint64_t id, const Address& raft) {
   return cluster->manager().SetAddress(id, raft);
 }
 
-Result<std::string> MembershipAdmin::Call(std::string_view request) {
+Result<std::string> MembershipAdmin::Call(std::string_view method, std::string_view request) {
   // A node with a raft.port accepts these requests only on that port, where the caller must
   // authenticate with raft.secret.
   if (local_.cluster != nullptr) return Invalid("this node takes such requests on its raft.port");
-  const std::optional<identity::Request> decoded = Decode<identity::Request>(request);
-  if (!decoded) return Invalid("the request is malformed");
-  return identity_->Serve(*decoded);
+  runtime::Future<Result<std::string>> reply;
+  identity_->DispatchHere(method, /*from=*/0, std::string(request), reply.Completion());
+  return reply.Wait(local_.Never());
 }
 
 Status MembershipAdmin::SkipPoison(std::string_view position) {

@@ -88,8 +88,8 @@ class MembershipAdmin {
   Status RemoveNode(uint64_t id, bool force);
   // Sets a member's Raft address, for when the member cannot announce the address itself.
   Status SetAddress(uint64_t id, const Address& raft);
-  // Serves an encoded identity::Request. Only for nodes that have no raft.port.
-  Result<std::string> Call(std::string_view request);
+  // Serves a call of an identity method. Only for nodes that have no raft.port.
+  Result<std::string> Call(std::string_view method, std::string_view request);
   // Skips a poison record that this node, the leader, cannot apply. `position` has the form
   // INDEX:RECORD.
   Status SkipPoison(std::string_view position);

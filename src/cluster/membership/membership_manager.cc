@@ -1,13 +1,10 @@
 #include "cluster/membership/membership_manager.h"
 
 #include <algorithm>
-#include <chrono>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/log.h"
-#include "base/scheduler/worker_pool.h"
 #include "cluster/membership/impl.h"
 #include "raft/core/confchange.h"
 #include "raft/core/quorum.h"
@@ -104,7 +101,6 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
       transport_(collaborators.transport),
       addresses_(collaborators.addresses),
       set_(collaborators.set),
-      clock_(collaborators.clock),
       stopping_(*collaborators.stopping) {}
 
 // --- Automatic changes ---
@@ -328,25 +324,17 @@ Status MembershipManager::HandOver(raft::NodeId to) {
     const raft::NodeId leader = node_->leader();
     return leader != from && leader != raft::kNoNode;
   };
-  if (Await(kTransferMs, replaced)) return {};
+  if (After(kTransferMs).Poll(replaced)) return {};
   return {StatusCode::kUnknownOutcome, "no other node took over the leadership in time"};
 }
 
-bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
-  const scheduler::WorkerPool::LongWait wait;
-  const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
-  while (!done()) {
-    if (stopping_ || clock_->MonotonicNs() > deadline_ns) return false;
-    // Apply committed entries on this thread, because the pool may have no substitute for it.
-    node_->ApplyCommitted(MayBlock::kYes);
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  return true;
+runtime::Deadline MembershipManager::After(int64_t timeout_ms) const {
+  return node_->runtime().After(timeout_ms * 1ms, &stopping_);
 }
 
 Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   Result<raft::ProposeResult> proposed = NotLeader();
-  Await(kBusyWaitMs, [&] {
+  After(kBusyWaitMs).Poll([&] {
     proposed = node_->driver().ProposeConfChange(change);
     return proposed.status().code() != StatusCode::kBusy;
   });
@@ -367,8 +355,8 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
   const auto settled = [&] {
     return applied() ? stored() : node_->GetStatus().term != proposed->term;
   };
-  if (Await(kCommitMs, [&] { return settled() || !node_->is_leader(); }))
-    Await(kAfterLeadingMs, settled);
+  if (After(kCommitMs).Poll([&] { return settled() || !node_->is_leader(); }))
+    After(kAfterLeadingMs).Poll(settled);
   if (applied() && stored()) return {};
   return {StatusCode::kUnknownOutcome,
           "the change was proposed, but it is not known whether it takes effect"};

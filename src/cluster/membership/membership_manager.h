@@ -9,6 +9,7 @@
 #include "base/address.h"
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/cluster_options.h"
@@ -33,7 +34,6 @@ class MembershipManager {
     const raft::Transport* transport;
     AddressBook* addresses;
     const NodeSet* set;
-    Clock* clock;
     // Once this flag is true, blocked calls return kUnknownOutcome.
     const std::atomic<bool>* stopping;
   };
@@ -85,8 +85,7 @@ class MembershipManager {
   bool IsReachable(const raft::NodeStatus& status, raft::NodeId id) const;
   size_t ReachableVoters(const raft::NodeStatus& status, raft::NodeId without) const;
   Status RecordOwnAddress();
-  // Polls until `done` returns true. Returns false on timeout, or if the node stops first.
-  bool Await(int64_t timeout_ms, FunctionRef<bool()> done);
+  runtime::Deadline After(int64_t timeout_ms) const;
   Status ProposeAndWait(const raft::ConfChange& change);
 
   const ClusterOptions& options_;
@@ -95,7 +94,6 @@ class MembershipManager {
   const raft::Transport* const transport_;
   AddressBook* const addresses_;
   const NodeSet* const set_;
-  Clock* const clock_;
   const std::atomic<bool>& stopping_;
 };
 

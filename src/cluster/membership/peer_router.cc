@@ -2,12 +2,6 @@
 
 #include <utility>
 
-#include "base/fields.h"
-#include "base/log.h"
-#include "clients/peers/peer_calls.h"
-#include "clients/pubsub/invalidations.h"
-#include "clients/pubsub/pubsub.h"
-#include "cluster/membership/health_check.h"
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
 #include "raft/node/node.h"
@@ -15,14 +9,38 @@
 namespace kiwi::membership {
 namespace {
 
+// The leader's reading of the replicated clock, in microseconds.
+constexpr rpc::Notice<int64_t> kLeaderTime("raft.time");
+constexpr rpc::Notice<raft::PoisonReport> kPoisonReport("raft.poison");
+// Asks how much of the log a member has. Unless that is synced up to the given index, the member
+// syncs it soon. Not a call, because waiting clients ask often, and any answer serves them all.
+constexpr rpc::Notice<raft::LogIndex> kAskProgress("raft.ask-progress");
+constexpr rpc::Notice<raft::LogProgress> kLogProgress("raft.progress");
+
 // Returns true for messages that only a leader or a candidate sends.
 bool IsLeaderOrCandidateMessage(raft::MessageType type) {
   using Type = raft::MessageType;
-  return type == Type::kAppend || type == Type::kHeartbeat || type == Type::kVote ||
-         type == Type::kPreVote || type == Type::kTimeoutNow;
+  return type == Type::kAppend || type == Type::kCommit || type == Type::kHeartbeat ||
+         type == Type::kVote || type == Type::kPreVote || type == Type::kTimeoutNow;
 }
 
 }  // namespace
+
+PeerRouter::PeerRouter(const ClusterOptions* options, const Collaborators& collaborators)
+    : options_(*options), parts_(collaborators) {
+  parts_.calls->SetWire(this);
+  parts_.calls->Serve(kLeaderTime, std::bind_front(&PeerRouter::OnTime, this));
+  parts_.calls->Serve(kPoisonReport, [this](raft::NodeId from, const raft::PoisonReport& report) {
+    parts_.node->poison().OnReport(from, report);
+  });
+  parts_.calls->Serve(kAskProgress, [this](raft::NodeId from, raft::LogIndex wanted) {
+    raft::ReplicaProgress& own = parts_.node->replicas();
+    parts_.calls->Notify(from, kLogProgress, {own.OwnSyncedIndex(wanted), own.OwnWrittenIndex()});
+  });
+  parts_.calls->Serve(kLogProgress, [this](raft::NodeId from, const raft::LogProgress& progress) {
+    parts_.node->replicas().OnSyncedReply(from, progress);
+  });
+}
 
 // --- raft::Peers ---
 
@@ -51,25 +69,20 @@ void PeerRouter::MembersChanged(const raft::Membership& changed) {
   // so use whichever is newer.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
-  parts_.clients.calls->SetMembers(membership);
+  parts_.calls->SetMembers(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
 void PeerRouter::BroadcastTime(int64_t leader_us) {
-  // Get the peer list from the transport, not from the Raft node, whose lock the caller holds.
-  // Ignore send errors: a member that misses this message gets the next one.
-  for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
-    (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
-  }
+  parts_.calls->NotifyAll(kLeaderTime, leader_us);  // A member that misses it gets the next one.
 }
 
 void PeerRouter::AskSynced(raft::NodeId peer, raft::LogIndex wanted) {
-  // The caller asks again if no answer arrives.
-  (void)parts_.transport->SendService(peer, kSyncedKind, Encode(wanted));
+  parts_.calls->Notify(peer, kAskProgress, wanted);  // The caller asks again if it is lost.
 }
 
-void PeerRouter::SendPoisonReport(raft::NodeId peer, const std::string& report) {
-  (void)parts_.transport->SendService(peer, kPoisonKind, report);
+void PeerRouter::SendPoisonReport(raft::NodeId peer, const raft::PoisonReport& report) {
+  parts_.calls->Notify(peer, kPoisonReport, report);
 }
 
 raft::LogIndex PeerRouter::WantedLogEnd() const { return parts_.snapshots->LowestServedIndex(); }
@@ -88,7 +101,25 @@ void PeerRouter::OnMessage(raft::Message&& message) {
     return;
   }
   if (!message.entries.empty() && parts_.node->backlogged()) return;
-  parts_.node->driver().Step(std::move(message));
+  // The data loop is a net loop, which calls Node::Kick at the end of each iteration.
+  const bool on_data_loop = raft::UsesDataLink(message.type);
+  raft::PendingActions actions = parts_.node->driver().Step(std::move(message));
+  on_data_loop ? parts_.node->persister().Defer(std::move(actions))
+               : parts_.node->driver().Dispatch(actions);
+}
+
+void PeerRouter::OnDataUp(raft::NodeId /*peer*/) { parts_.node->proposer().Unblock(); }
+
+void PeerRouter::OnDataDown(raft::NodeId peer) {
+  parts_.node->proposer().OnLinkDown(peer);
+  OnDataDropped(peer);
+}
+
+// A follower must not hurry an election here. Only the message stream shows that a leader is gone.
+void PeerRouter::OnDataDropped(raft::NodeId peer) {
+  parts_.node->driver().Update([peer](raft::Core& core) {
+    if (core.role() == raft::Role::kLeader) core.ReportUnreachable(peer);
+  });
 }
 
 void PeerRouter::OnUnreachable(raft::NodeId peer) {
@@ -96,117 +127,43 @@ void PeerRouter::OnUnreachable(raft::NodeId peer) {
 }
 
 void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::string&& payload) {
-  switch (kind) {
-    case kForwardKind:
-      return parts_.node->proposer().OnForward(from, std::move(payload));
-    case kForwardAnswerKind:
-      return parts_.node->proposer().OnForwardAnswer(payload);
-    case kTimeKind:
-      return OnTime(from, payload);
-    case kRemovedKind:
-      return parts_.removal->OnRemovalNotice(from, payload);
-    case kMemberKind:
-      return parts_.addresses->OnRecord(from, payload);
-    case kHealthKind:
-      (void)parts_.transport->SendService(from, kHealthKind | raft::kServiceReply,
-                                          parts_.health->Answer(from, payload));
-      return;
-    case kHealthKind | raft::kServiceReply:
-      return parts_.health->OnAnswer(from, payload);
-    case pubsub::kPublishKind:
-    case pubsub::kSubscribersKind:
-    case pubsub::kBarrierKind:
-      return parts_.clients.pubsub->OnMessage(from, kind, payload);
-    case pubsub::kInvalidationKind:
-    case pubsub::kTargetGoneKind:
-      return parts_.clients.invalidations->OnMessage(from, kind, payload);
-    case peers::kGreetingKind:
-    case peers::kCallKind:
-    case peers::kAnswerKind:
-    case peers::kLongAnswerKind:
-      return parts_.clients.calls->OnMessage(from, kind, payload);
-    case kChecksumKind:
-      return parts_.checksums->OnMessage(from, payload);
-    case kSettingsKind:
-      return parts_.settings->OnMessage(from, std::move(payload));
-    case kPoisonKind:
-      return parts_.node->poison().OnReport(from, payload);
-    case kSyncedKind:
-      return OnSyncedRequest(from, payload);
-    case kSyncedKind | raft::kServiceReply:
-      return OnSyncedReply(from, payload);
-    case raft::kSnapshotRequestKind:
-    case raft::kSnapshotReplyKind:
-      return parts_.snapshots->OnService(from, kind, std::move(payload));
-    default:
-      KIWI_LOG(kWarn,
-               "ignored a message of an unknown kind, perhaps from a newer version from={} kind={}",
-               from, int{kind});
-  }
+  if (kind == kForwardKind) return parts_.node->proposer().OnForward(from, std::move(payload));
+  if (kind == kForwardAnswerKind) return parts_.node->proposer().OnForwardAnswer(payload);
+  if (kind == raft::kSnapshotRequestKind || kind == raft::kSnapshotReplyKind)
+    return parts_.snapshots->OnService(from, kind, std::move(payload));
+  parts_.calls->OnMessage(from, kind, std::move(payload));
 }
 
-void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
-  int64_t leader_us = 0;
-  if (!Get(&payload, &leader_us)) return;
+void PeerRouter::OnTime(raft::NodeId from, int64_t leader_us) {
   // After a start, the time may arrive before the Raft message that names its sender as the leader.
   // Even a deposed leader knows the replicated clock better than this node's wall clock does.
   raft::EntryClock& clock = parts_.node->running_clock();
   if (from == parts_.node->leader() || !clock.synchronized()) clock.Heard(leader_us);
 }
 
-void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {
-  raft::LogIndex wanted = 0;
-  if (!Get(&payload, &wanted)) return;
-  raft::ReplicaProgress& own = parts_.node->replicas();
-  std::string reply = Encode(own.OwnSyncedIndex(wanted));
-  Put(&reply, own.OwnWrittenIndex());
-  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, std::move(reply));
-}
-
-void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
-  raft::LogProgress progress;
-  if (!Get(&payload, &progress.synced)) return;
-  // Version 0.9 sends only the first index.
-  if (!Get(&payload, &progress.written)) progress.written = progress.synced;
-  parts_.node->replicas().OnSyncedReply(from, progress);
-}
-
 void PeerRouter::OnServiceUp(raft::NodeId peer) {
   // A node that has just started may lead before the next broadcast. It would then continue the
   // replicated clock from its own wall clock, and keys could expire early.
-  if (parts_.node->is_leader()) {
-    (void)parts_.transport->SendService(peer, kTimeKind,
-                                        Encode(parts_.node->running_clock().WallUs()));
-  }
-  parts_.clients.calls->OnPeerUp(peer);
-  parts_.node->proposer().Unblock();
-  parts_.clients.pubsub->OnPeerUp(peer);
-  parts_.addresses->SendRecords(peer);
-  parts_.settings->OnPeerUp(peer);
+  if (parts_.node->is_leader())
+    parts_.calls->Notify(peer, kLeaderTime, parts_.node->running_clock().WallUs());
+  parts_.calls->OnPeerUp(peer);
   AskSynced(peer, 0);  // The answer makes WAIT count the peer as connected.
   // If the peer has been removed, tell it so. It may have been down at the time, and missed the
   // leader's notice.
   if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
-    (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
+    parts_.calls->Notify(peer, kRemoved, now);
 }
 
 void PeerRouter::OnServiceDialFailed(raft::NodeId peer, bool not_running) {
-  parts_.clients.calls->SetNotRunning(peer, not_running);
+  parts_.calls->SetNotRunning(peer, not_running);
 }
 
 void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
   if (end == raft::ServiceEnd::kOurs) {
-    parts_.node->proposer().OnLinkDown(peer);
     parts_.node->replicas().OnLinkDown(peer);
-    parts_.clients.pubsub->OnPeerDown(peer);
-    parts_.clients.invalidations->OnPeerDown(peer);
-    parts_.clients.calls->OnPeerDown(peer);
+    parts_.calls->OnPeerDown(peer);
   } else {
-    parts_.addresses->OnPeerDisconnected(peer);
-    parts_.settings->OnPeerSilent(peer);
-    parts_.clients.pubsub->OnPeerSilent(peer);
-    parts_.clients.invalidations->OnPeerSilent(peer);
-    parts_.clients.calls->OnPeerSilent(peer);
+    parts_.calls->OnPeerSilent(peer);
   }
   parts_.snapshots->OnServiceDown(peer, end);
 }
@@ -230,6 +187,18 @@ Status PeerRouter::ProvideCheckpoint(raft::LogIndex index) {
   return parts_.node->ProvideCheckpoint(index);
 }
 
+bool PeerRouter::QuorumAwaitsSnapshot() {
+  size_t voters = 0;
+  size_t storing = 0;
+  parts_.node->driver().Inspect([&](const raft::Core& core, const raft::Membership&) {
+    for (const raft::Core::PeerProgress& peer : core.GetProgress()) {
+      voters += !peer.learner;
+      storing += !peer.learner && peer.recently_active && peer.pending_snapshot == 0;
+    }
+  });
+  return voters != 0 && storing <= voters / 2;
+}
+
 uint64_t PeerRouter::AppendedBytes() { return parts_.node->persister().appended_bytes(); }
 
 Status PeerRouter::SnapshotStaged(raft::Message message,
@@ -237,7 +206,7 @@ Status PeerRouter::SnapshotStaged(raft::Message message,
   return parts_.node->driver().OfferSnapshot(std::move(message), std::move(stage));
 }
 
-// --- raft::SnapshotWire ---
+// --- raft::ServiceWire ---
 
 Status PeerRouter::Send(raft::NodeId to, raft::ServiceKind kind, std::string payload) {
   if (kind == raft::kSnapshotRequestKind && parts_.addresses->IsNewer(to)) {

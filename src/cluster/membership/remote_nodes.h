@@ -1,38 +1,37 @@
-// Sends the requests of raft/identity/protocol.h over the raft port. The server and kiwi-ctl both
-// use it.
+// Carries the identity methods over the Raft port. The server and kiwi-ctl both use it.
 #pragma once
 
-#include <atomic>
-#include <functional>
-#include <span>
+#include <memory>
 #include <string>
-#include <vector>
+#include <utility>
 
 #include "raft/identity/protocol.h"
 #include "raft/transport/calls.h"
 
 namespace kiwi::membership {
 
-// Thread-safe.
+// Thread-safe. A call may outlive the object.
 class RemoteNodes final : public identity::Nodes {
  public:
-  // The pointers must outlive the object. Once `*stopping` is true, waiting calls return kAborted.
-  explicit RemoteNodes(raft::Calls* calls, const std::atomic<bool>* stopping = nullptr)
-      : calls_(calls), stopping_(stopping) {}
+  // `calls` must outlive the object. For `peer`, see raft::CallRequest.
+  explicit RemoteNodes(raft::Calls* calls, raft::NodeId peer = raft::kNoNode)
+      : calls_(*calls), peer_(peer) {}
 
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const identity::Request& request) override;
-  // Sends a request without waiting for the reply. `done` is invoked under the same rules as in
-  // Calls::Call. `peer` is the id of the member at address `to`, or kNoNode.
-  void Send(const Address& to, raft::NodeId peer, const identity::Request& request,
-            std::function<void(Result<std::string>)> done);
+  void Send(const Address& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override {
+    calls_.Call({.host = to.host,
+                 .port = to.port,
+                 .head = std::string(method.name),
+                 .body = std::make_shared<const std::string>(std::move(request)),
+                 .timeout = method.timeout,
+                 .service = raft::CallService::kIdentity,
+                 .peer = peer_},
+                [done = std::move(done)](raft::CallReply reply) { done(std::move(reply.body)); });
+  }
 
  private:
-  raft::Calls* const calls_;
-  const std::atomic<bool>* const stopping_;
+  raft::Calls& calls_;
+  const raft::NodeId peer_;
 };
-
-// Wraps the result of an identity request in the message that RemoteNodes expects as a reply.
-raft::CallMessage EncodeIdentityReply(Result<std::string> reply);
 
 }  // namespace kiwi::membership

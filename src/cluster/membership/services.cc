@@ -103,11 +103,13 @@ Services::Services(const Dependencies& in)
       health(in.local, in.check_conditions),
       roster(in.local, &health, &in.path->admission, in.client_address, in.presentation,
              in.sentinel_name),
-      identity(in.local, in.self, in.peers, in.audit),
+      identity(in.local,
+               in.local.cluster != nullptr ? &in.local.cluster->transport().calls() : nullptr,
+               in.self, in.peers, in.audit),
       admin(in.local, &health, &identity, in.request_restart),
       cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
                     in.clients, in.sentinel, in.feed, &identity, in.local),
-      isolation_watch(&in.local.node(), in.clients, &in.path->breaker, in.local.clock),
+      isolation_watch(&in.local.node(), &health, in.clients, &in.path->breaker, in.local.clock),
       divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
 
 void Services::AddStats(metrics::Report& out) {

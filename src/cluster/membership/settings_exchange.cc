@@ -2,36 +2,37 @@
 
 #include <utility>
 
-#include "cluster/membership/peer_router.h"
-
 namespace kiwi::membership {
+
+constexpr rpc::Notice<std::string> kAnnounceSettings("members.settings");
+
+SettingsExchange::SettingsExchange(peers::PeerCalls* calls) : calls_(*calls) {
+  calls_.Serve(kAnnounceSettings, [this](raft::NodeId from, std::string announcement) {
+    MutexLock lock(mu_);
+    received_[from] = std::move(announcement);
+  });
+  const auto announce = [this](raft::NodeId peer) {
+    MutexLock lock(mu_);
+    if (!own_.empty()) calls_.Notify(peer, kAnnounceSettings, own_);
+  };
+  // The peer may come back with another configuration.
+  const auto forget = [this](raft::NodeId peer) {
+    MutexLock lock(mu_);
+    received_.erase(peer);
+  };
+  calls_.Watch({.on_up = announce, .on_silent = forget});
+}
 
 void SettingsExchange::Announce(std::string announcement) {
   MutexLock lock(mu_);
   if (announcement == own_) return;
   own_ = std::move(announcement);
-  for (const raft::NodeId peer : peers_) (void)transport_->SendService(peer, kSettingsKind, own_);
+  calls_.NotifyAll(kAnnounceSettings, own_);
 }
 
 std::map<raft::NodeId, std::string> SettingsExchange::received() const {
   MutexLock lock(mu_);
   return received_;
-}
-
-void SettingsExchange::OnPeerUp(raft::NodeId peer) {
-  MutexLock lock(mu_);
-  peers_.insert(peer);
-  if (!own_.empty()) (void)transport_->SendService(peer, kSettingsKind, own_);
-}
-
-void SettingsExchange::OnMessage(raft::NodeId from, std::string announcement) {
-  MutexLock lock(mu_);
-  received_[from] = std::move(announcement);
-}
-
-void SettingsExchange::OnPeerSilent(raft::NodeId peer) {
-  MutexLock lock(mu_);
-  received_.erase(peer);
 }
 
 }  // namespace kiwi::membership

@@ -29,7 +29,8 @@ bool NeedsHealing(const Group& group) {
 
 // Returns an error if the node could not restart as a member, or takes part in another job.
 Status CheckAvailable(identity::Nodes& nodes, const identity::Surveyed& node) {
-  KIWI_ASSIGN_OR_RETURN(const identity::JobStatus status, identity::AskForJob(nodes, node.address));
+  KIWI_ASSIGN_OR_RETURN(const identity::JobStatus status,
+                        nodes.Ask(node.address, identity::kReadJob));
   if (status.job && identity::AwaitsJob(*node.view, *status.job))
     return {StatusCode::kBusy, status.job->title + " is under way"};
   return identity::SurveyRestart(nodes, node.address, /*needs_keys=*/false).status();
@@ -73,7 +74,7 @@ Result<identity::Job> PlanHealingJob(identity::Nodes& nodes, const Address& self
 Status CommitHealingJob(identity::Nodes& nodes, const Address& self) {
   KIWI_ASSIGN_OR_RETURN(const identity::Job job, PlanHealingJob(nodes, self));
   if (job.parts.empty()) return {};
-  return nodes.Call(job.parts.front().nodes.front(), identity::StoreJob{Encode(job)}).status();
+  return nodes.Ask(job.parts.front().nodes.front(), identity::kStoreJob, job).status();
 }
 
 }  // namespace

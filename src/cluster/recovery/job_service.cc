@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <utility>
-#include <variant>
 
 #include "base/log.h"
 #include "base/random.h"
@@ -70,7 +69,7 @@ Result<bool> HasSpread(identity::Nodes& nodes, const identity::Job& job) {
   for (const identity::JobPart& part : job.parts) {
     for (const Address& address : part.nodes) {
       if (address == job.parts.front().nodes.front()) continue;
-      const Result<identity::JobStatus> status = identity::AskForJob(nodes, address);
+      const Result<identity::JobStatus> status = nodes.Ask(address, identity::kReadJob);
       if (!status.ok()) {
         spread = Status(StatusCode::kBusy, address.ToString() + " does not answer");
       } else if (status->Holds(job)) {
@@ -96,16 +95,12 @@ std::string DescribeJob(const identity::Job& job, const Status& activity) {
 
 JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity)
     : local_(local), identity_(*identity), healer_(local, identity) {
-  identity_.SetJobHandler([this](const identity::Request& request) -> Result<std::string> {
-    const auto* const store = std::get_if<identity::StoreJob>(&request);
-    if (store == nullptr) {
-      thread_.Wake();  // Somebody is waiting for the job's next step.
-      return Encode(Describe());
-    }
-    std::optional<identity::Job> job = Decode<identity::Job>(store->job);
-    if (!job) return Status(StatusCode::kSerialization, "a job is malformed");
-    KIWI_RETURN_IF_ERROR(Accept(*std::move(job)));
-    return std::string();
+  identity_.Serve(identity::kStoreJob, std::bind_front(&JobService::Accept, this),
+                  identity_.admin());
+  // This reports on the admin thread's work, so it must not wait for that thread.
+  identity_.Serve(identity::kReadJob, [this] {
+    thread_.Wake();  // Somebody is waiting for the job's next step.
+    return Describe();
   });
 }
 
@@ -144,9 +139,7 @@ void JobService::Load() {
 
 Status JobService::Start() {
   plan_at_ns_ = local_.clock->MonotonicNs() + kLeaderlessNs;
-  KIWI_RETURN_IF_ERROR(thread_.Start("kiwi-recovery", kJobTickMs, [this] { Tick(); }));
-  thread_.Wake();
-  return {};
+  return thread_.Start(kJobTickMs * 1ms, [this] { Tick(); });
 }
 
 // --- The stored job ---
@@ -338,7 +331,7 @@ Status JobService::Run(const std::shared_ptr<const Stored>& stored, size_t index
 // Returns the runner's activity. Returns nullopt if it no longer has the job, so that it will not
 // bring this node into the new generation.
 std::optional<Status> JobService::AskRunner(const Address& runner) {
-  const Result<identity::JobStatus> status = identity::AskForJob(identity_.nodes(), runner);
+  const Result<identity::JobStatus> status = identity_.nodes().Ask(runner, identity::kReadJob);
   if (!status.ok())
     return Status(StatusCode::kBusy, runner.ToString() + " does not answer, or loads its data");
   if (!status->job) return std::nullopt;
@@ -358,8 +351,7 @@ void JobService::RecoverAfterPowerCut() {
   const Result<identity::Job> job = PlanAutomaticJob(identity_.nodes(), self, kJobEntropy);
   // If this fails, the next round plans again.
   if (job.ok() && held() == nullptr)
-    (void)identity_.nodes().Call(job->parts.front().nodes.front(),
-                                 identity::StoreJob{Encode(*job)});
+    (void)identity_.nodes().Ask(job->parts.front().nodes.front(), identity::kStoreJob, *job);
 }
 
 }  // namespace kiwi::recovery

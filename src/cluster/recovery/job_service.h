@@ -10,8 +10,8 @@
 
 #include "base/health/conditions.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 #include "cluster/recovery/healer.h"
@@ -28,9 +28,8 @@ class JobService {
   // Reads the stored job. An unreadable one is dropped, because it must not keep the node from
   // starting, and kiwi-ctl can plan again. Call this before IdentityService::Start.
   void Load() KIWI_EXCLUDES(mu_);
-  // Call Start after the transport has started, and Stop after Cluster::Interrupt.
+  // Call this after the transport has started.
   Status Start();
-  void Stop() { thread_.Stop(); }
 
   // Only for the setup of the healer, before Start.
   Healer& healer() { return healer_; }
@@ -81,7 +80,7 @@ class JobService {
   uint64_t healing_generation_ = 0;
   int64_t healing_deadline_ns_ = 0;
   Healer healer_;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-recovery", local_.runtime(), runtime::Phase::kAfterDrain};
 };
 
 }  // namespace kiwi::recovery

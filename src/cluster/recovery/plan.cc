@@ -1,6 +1,7 @@
 #include "cluster/recovery/plan.h"
 
 #include <algorithm>
+#include <set>
 #include <tuple>
 #include <utility>
 
@@ -31,6 +32,20 @@ const identity::Surveyed* FindSourceOfUsers(const ClusterSurvey& cluster, const 
            std::tie(view.membership.generation, view.users_index);
   };
   return std::ranges::any_of(context.files, is_newer) ? nullptr : holder;
+}
+
+// Returns the write that loads the ACL file, or no words unless all nodes have the same one.
+std::vector<std::string> ReadCommonUsersFile(identity::Nodes& nodes, const ClusterSurvey& cluster) {
+  std::set<std::vector<std::string>> files;
+  for (const auto& [id, group] : cluster.groups) {
+    for (const identity::Surveyed& node : group.nodes) {
+      if (!node.view) continue;
+      auto file = nodes.Ask(node.address, identity::kReadUsersFile);
+      if (!file.ok() || file->empty()) return {};
+      files.insert(*std::move(file));
+    }
+  }
+  return files.size() == 1 ? *files.begin() : std::vector<std::string>();
 }
 
 Status CheckSlots(const identity::RecoveryRequest& request, const SlotFacts& agreed,
@@ -82,7 +97,7 @@ Result<std::vector<std::vector<std::string>>> PlanFirstCommands(identity::Nodes&
   }
   if (start.users != nullptr && context.new_users.empty()) {
     const Address& holder = start.users->address;
-    Result<std::string> users = nodes.Call(holder, identity::ReadUsers{});
+    Result<std::string> users = nodes.Ask(holder, identity::kReadUsers);
     KIWI_RETURN_IF_ERROR(
         users.status().WithContext("cannot read the users of " + holder.ToString()));
     logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), adds_users));
@@ -102,7 +117,7 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
   // surveys below see the latest ACL and slot changes.
   if (const identity::Surveyed* const survivor = FindSurvivor(plan.initial_members).node;
       survivor != nullptr && request.source == Source::kFile) {
-    KIWI_RETURN_IF_ERROR(nodes.Call(survivor->address, identity::ReadUsers{}).status());
+    KIWI_RETURN_IF_ERROR(nodes.Ask(survivor->address, identity::kReadUsers).status());
   }
   std::vector<Address> contacts = context->contacts;
   for (const identity::JobPart& part : job.parts) contacts.push_back(part.nodes.front());
@@ -113,6 +128,22 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
   KIWI_RETURN_IF_ERROR(CheckSlots(request, context->slots[index], start.slots));
   KIWI_ASSIGN_OR_RETURN(plan.record.commands,
                         PlanFirstCommands(nodes, *context, plan.record.membership, start));
+  if (!job.automatic || request.source != Source::kNothing || start.users == nullptr) return {};
+
+  // A cache that heals by itself must work without an operator. Shards share these anyway.
+  if (!start.generation) {
+    KIWI_ASSIGN_OR_RETURN(std::string definitions,
+                          nodes.Ask(start.users->address, identity::kReadDefinitions));
+    if (!definitions.empty())
+      plan.record.commands.push_back(commands::MakeKeepDefinitionsCommand(std::move(definitions)));
+  }
+  // The survivors may have missed an ACL LOAD, which a shard that serves would know of.
+  const bool any_serves =
+      std::ranges::any_of(cluster.groups, [](const auto& item) { return item.second.Serves(); });
+  if (plan.record.membership.shard == shards::kFirstShard && !any_serves) {
+    std::vector<std::string> load = ReadCommonUsersFile(nodes, cluster);
+    if (!load.empty()) plan.record.commands.push_back(std::move(load));
+  }
   return {};
 }
 

@@ -329,9 +329,7 @@ Result<std::optional<shards::GenerationStart>> PlanShardStart(
       if (ShardViewOf(node).users_version <= start.users.version ||
           node.view->disk != identity::Disk::kIntact)
         continue;
-      KIWI_ASSIGN_OR_RETURN(const std::string bytes,
-                            nodes.Call(node.address, identity::ReadShared{}));
-      start.users = Decode<shards::SharedCopy>(bytes).value_or(start.users);
+      KIWI_ASSIGN_OR_RETURN(start.users, nodes.Ask(node.address, shards::kReadShared));
     }
   }
   return std::optional(std::move(start));

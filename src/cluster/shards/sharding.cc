@@ -9,10 +9,10 @@
 #include <cstdlib>
 #include <optional>
 #include <string>
-#include <thread>
 #include <tuple>
 
 #include "base/memory_usage.h"
+#include "base/thread.h"
 #include "cluster/shards/core/report.h"
 #include "cluster/shards/log/shard_state.h"
 #include "cluster/shards/plan/snapshot.h"
@@ -36,7 +36,7 @@ std::string MachineName(const config::Config& config) {
 uint64_t MachineLoadPercent() {
   double load = 0;
   if (getloadavg(&load, 1) != 1) return 0;
-  return static_cast<uint64_t>(100 * load / std::max(1U, std::thread::hardware_concurrency()));
+  return static_cast<uint64_t>(100 * load / CoreCount());
 }
 
 Space MachineMemory() {
@@ -77,9 +77,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
       identity_(server->membership->identity),
       store_(&node.engine->keyspace().records(), &node.node()),
       self_(&store_, &node.node(), [this] { return node_.gate->fenced(); }),
-      bus_(&node.cluster->transport().calls(), &self_),
+      bus_(&node.cluster->transport().calls(), &self_, [this] { return local().CheckServes(); }),
       router_(&self_, &bus_, node.clock),
-      waiter_(&node.node(), node.clock, &store_, &router_),
       directory_(local(), &server->membership->roster),
       publish_sender_(local(), &server->path->pubsub),
       publish_receiver_(local(), &server->path->pubsub),
@@ -99,7 +98,11 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
                           .policy = [server] { return server->config->Read(ShardRows).policy; }}),
       check_in_(
           local(),
-          {.fence = [this](const identity::Fence& fence) { (void)identity_.Serve(fence); },
+          {.fence =
+               [this](const identity::Fence& fence) {
+                 (void)identity_.nodes().Ask(identity::AddressOf(identity_.self()),
+                                             identity::kFence, fence);
+               },
            .on_condition =
                [this](const identity::Condition& condition) {
                  serving_ = condition.state == identity::State::kServing;
@@ -117,8 +120,8 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
     if (!intact) std::tie(own.state, own.users_version) = std::tie(state, version);
     return Encode(own);
   });
-  identity_.SetWaiveHandler([this] { return check_in_.Waive(); });
-  identity_.SetSharedReader([this] { return Encode(local().ReadShared()); });
+  identity_.ServeAudited(identity::kWaive, "waive", [this] { return check_in_.Waive(); });
+  identity_.ServeAudited(kReadShared, "read-users", [this] { return local().ReadShared(); });
   bus_.WatchStrangers([this](ShardId id) { identity_.NoteCalledAs(id); });
   identity_.SetIntroductionHandler([this](auto nodes) { router_.NoteWhereabouts(nodes); });
   server->sharding = this;
@@ -143,18 +146,6 @@ Status Sharding::StartServices() {
   KIWI_RETURN_IF_ERROR(step_server_.Start());
   KIWI_RETURN_IF_ERROR(distributor_.Start());
   return {};
-}
-
-void Sharding::Stop() {
-  waiter_.Interrupt();
-  check_in_.Stop();
-  publish_sender_.Stop();
-  migrator_.Stop();
-  step_server_.Stop();
-  balancer_.Stop();
-  agent_.Stop();
-  directory_.Stop();
-  distributor_.Stop();
 }
 
 bool Sharding::MissesShard() {
@@ -198,7 +189,6 @@ LocalShard Sharding::local() {
           .store = &store_,
           .bus = &bus_,
           .router = &router_,
-          .waiter = &waiter_,
           .self = &self_,
           .nodes = &identity_.nodes(),
           .serving = &serving_};
@@ -213,14 +203,14 @@ config::Rows ShardRows(ShardOptions& o) {
       Int("shard.replace-after-ms", &o.policy.dead_ms, kFromField, 1000, 2592000000, kMutable,
           "Milliseconds for which a member must be dead before the balancer replaces it with a "
           "spare. Only the value on the first shard's leader counts."),
-      Int("shard.ill-after-ms", &o.policy.ill_ms, kFromField, 100, 86400000, kMutable,
+      Int("shard.ill-after-ms", &o.policy.ill_ms, kFromField, 100, 86400000, kMutable | kTestOnly,
           "Milliseconds for which a leader's health score must be below 50 before the balancer "
           "moves its leadership. Only the value on the first shard's leader counts."),
-      Int("shard.rest-ms", &o.policy.rest_ms, kFromField, 100, 86400000, kMutable,
+      Int("shard.rest-ms", &o.policy.rest_ms, kFromField, 100, 86400000, kMutable | kTestOnly,
           "Milliseconds for which the balancer leaves a shard alone after an action. Each failure "
           "doubles it, up to 64 times. Only the value on the first shard's leader counts."),
       Bytes("shard.migration-bytes", &o.policy.migration_bytes, kFromField, 64 * kKiB, kUnbounded,
-            kMutable,
+            kMutable | kTestOnly,
             "Maximum size of a migration that the balancer plans, unless it has only one slot. "
             "Only the value on the first shard's leader counts."),
   };

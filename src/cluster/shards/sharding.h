@@ -1,4 +1,4 @@
-// Creates, connects, starts and stops the shard services (README.md). A node has these services
+// Creates, connects and starts the shard services (README.md). A node has these services
 // whenever cluster-enabled and raft.port are set, so that it can become part of a shard without a
 // restart. Most of their threads start only once the cluster has a directory.
 #pragma once
@@ -50,8 +50,6 @@ class Sharding {
 
   // Call this after the cluster has started.
   Status Start();
-  // Ends the threads, and makes all waiting calls return. Call this before the cluster stops.
-  void Stop();
 
   // Any thread may call the following methods, which never wait.
   bool sharded() const { return store_.state()->sharded(); }
@@ -82,7 +80,6 @@ class Sharding {
   const RaftSelf self_;
   Bus bus_;
   Router router_;
-  Waiter waiter_;
   DirectoryService directory_;
   PublishSender publish_sender_;
   PublishReceiver publish_receiver_;

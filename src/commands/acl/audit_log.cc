@@ -11,7 +11,6 @@
 #include <nlohmann/json.hpp>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <utility>
 
 #include "base/clock.h"
@@ -67,7 +66,6 @@ class AuditFile {
 
   // Shared with the writer thread, which may be stuck in disk I/O and outlive this object.
   const std::shared_ptr<Queue> queue_;
-  std::thread writer_;
 };
 
 namespace {
@@ -129,15 +127,14 @@ class AuditFile::Queue {
     changed_.NotifyAll();
   }
 
-  // Asks the writer to finish and waits for it. Returns false if it has not finished in time.
-  bool Stop() KIWI_EXCLUDES(mu_) {
+  // Asks the writer to finish and waits for it for a limited time.
+  void Stop() KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
     const int64_t now_ns = SystemClock().MonotonicNs();
     stop_by_ns_ = now_ns + kAuditStopNs / 2;
     changed_.NotifyAll();
     while (!ended_ && SystemClock().MonotonicNs() < now_ns + kAuditStopNs)
       changed_.WaitFor(mu_, kAuditPause);
-    return ended_;
   }
 
  private:
@@ -223,14 +220,12 @@ Result<std::unique_ptr<AuditFile>> AuditFile::Open(const std::string& path, size
                                                    DescribeLoss describe_loss) {
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<LogFile> file, LogFile::Open(path, 0600));
   auto queue = std::make_shared<Queue>(std::move(file), queue_bytes, std::move(describe_loss));
-  std::unique_ptr<AuditFile> audit(new AuditFile(queue));
-  KIWI_RETURN_IF_ERROR(StartThread("kiwi-audit", &audit->writer_, [queue] { queue->Run(); }));
-  return audit;
+  KIWI_RETURN_IF_ERROR(StartDetachedThread("kiwi-audit", [queue] { queue->Run(); }));
+  return std::unique_ptr<AuditFile>(new AuditFile(queue));
 }
 
 AuditFile::~AuditFile() {
-  if (!writer_.joinable()) return;
-  queue_->Stop() ? writer_.join() : writer_.detach();
+  queue_->Stop();
   if (const uint64_t bytes = stats().queued_bytes; bytes != 0)
     KIWI_LOG(kWarn, "stopping without the end of the audit log lost_bytes={}", bytes);
 }
@@ -472,7 +467,7 @@ config::Rows AuditRows(AuditOptions& o) {
       Bool("log.audit-keys", &o.keys, kFromField, 0,
            "Include the names of keys and channels in the audit log. Turn this off if the names "
            "are sensitive."),
-      Bytes("log.audit-queue-bytes", &o.queue_bytes, "16mb", 64 * kKiB, 1024 * kMiB, 0,
+      Bytes("log.audit-queue-bytes", &o.queue_bytes, "16mb", 64 * kKiB, 1024 * kMiB, kTestOnly,
             "Memory for audit lines that wait for a slow or full disk. When it is full, further "
             "lines are dropped and counted."),
   };

@@ -77,9 +77,21 @@ void GetUser(Context& ctx) {
   }
 }
 
+// A cache that heals must not mistake a file that is older than its users for an edited one.
+Status RecordFile(Context& ctx, const std::vector<std::string>& write) {
+  if (write.empty()) return {};
+  const std::vector<std::string_view> args(write.begin(), write.end());
+  if (ctx.server->keyspace->Write(0, args).starts_with('+')) return {};
+  return {StatusCode::kUnavailable,
+          "A cache saves its ACL file only outside transactions, and while it has a leader"};
+}
+
 // Executes `write` and passes its reply on to the client. If the write deletes the client's own
 // user, closes the connection after the reply. Returns true if the write succeeded.
 bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
+  std::vector<std::string> known;
+  if (ctx.server->configured_users != nullptr)
+    known = ctx.server->configured_users->MakeKnownFileCommand();
   acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Exemption exemption(&users, ctx.session->id());
   const std::vector<std::string_view> args(write.begin(), write.end());
@@ -90,7 +102,9 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   }
   ctx.reply.buffer() += reply;
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
-  return !reply.starts_with('-');
+  if (reply.starts_with('-')) return false;
+  (void)RecordFile(ctx, known);  // Without the record, a healing may load the file.
+  return true;
 }
 
 // Returns true if applying the rules would take too long. Applying is quadratic, because each new
@@ -180,7 +194,10 @@ void Load(Context& ctx) {
   AuditLoad(ctx, before);
 }
 
-void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->configured_users->SaveFile()); }
+void AclSave(Context& ctx) {
+  ReplyFileStatus(ctx, ctx.server->configured_users->SaveFile(
+                           [&ctx](const auto& write) { return RecordFile(ctx, write); }));
+}
 
 // --- permissions ---
 

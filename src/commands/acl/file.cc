@@ -10,10 +10,12 @@
 #include <set>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "config/config.h"
+#include "config/file.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::acl {
@@ -186,7 +188,7 @@ config::Rows UserRows(UserOptions& o) {
           "An ACL user, as \"alice on >password ~cached:* +@read\". Use one line per user. Equal "
           "on "
           "all nodes."),
-      Text("network.aclfile", &o.file, "", kRedis | kBasic | kPath | kReread,
+      Text("network.aclfile", &o.file, "", kRedis | kPath | kReread,
            "File with ACL users, used by ACL LOAD and ACL SAVE. Cannot be combined with user "
            "lines. Empty: none."),
       Enum("network.acl-pubsub-default", Via<ToAllChannels>(&o.context.all_channels),
@@ -315,11 +317,38 @@ Result<AclUserTable> ConfiguredUsers::ReadFile() const {
   return ReadAclFile(options);
 }
 
-Status ConfiguredUsers::SaveFile() {
+namespace {
+
+std::vector<std::string> KnownFileCommandOf(std::string_view text) {
+  return {std::string(kKnownFileCommand), std::to_string(Checksum64(text))};
+}
+
+}  // namespace
+
+bool ConfiguredUsers::is_cache() const { return config_.GetText("storage.backend") == "memory"; }
+
+std::vector<std::string> ConfiguredUsers::MakeKnownFileCommand() const {
+  const std::string path = config_.Read(UserRows).file;
+  if (path.empty() || !is_cache()) return {};
+  const Result<std::string> text = config::ReadConfigFile(path);
+  return text.ok() ? KnownFileCommandOf(*text) : std::vector<std::string>();
+}
+
+std::vector<std::string> ConfiguredUsers::MakeEditedUsersCommand() const {
+  const std::vector<std::string> known = MakeKnownFileCommand();
+  const Result<AclUserTable> users = ReadFile();
+  if (known.empty() || !users.ok()) return {};
+  std::vector<std::string> write = MakeUsersCommand(kEditedUsersCommand, *users);
+  write.insert(write.begin() + 1, known.back());
+  return write;
+}
+
+Status ConfiguredUsers::SaveFile(Record record) {
   const std::string path = config_.Read(UserRows).file;
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  if (const Status written = storage::ReplaceFile(path, FormatAclFile(users_.All()));
-      !written.ok()) {
+  const std::string text = FormatAclFile(users_.All());
+  if (is_cache()) KIWI_RETURN_IF_ERROR(record(KnownFileCommandOf(text)));
+  if (const Status written = storage::ReplaceFile(path, text); !written.ok()) {
     KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
     return {StatusCode::kIo,
             "There was an error trying to save the ACLs. Please check the server logs for more "

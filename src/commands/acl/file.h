@@ -7,6 +7,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
@@ -87,8 +88,14 @@ class ConfiguredUsers {
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
   // Read and write the aclfile, for ACL LOAD and ACL SAVE. Error messages are meant for the client.
+  // On a cache, SaveFile first passes kKnownFileCommand to `record`, and fails if that does.
+  using Record = FunctionRef<Status(const std::vector<std::string>&)>;
   Result<AclUserTable> ReadFile() const;
-  Status SaveFile();
+  Status SaveFile(Record record);
+  // Return kKnownFileCommand and kEditedUsersCommand for the aclfile as it is now. They return no
+  // words if there is no valid file, or if this is not a cache, since only a cache heals by itself.
+  std::vector<std::string> MakeKnownFileCommand() const;
+  std::vector<std::string> MakeEditedUsersCommand() const;
   // Returns the `user` lines for CONFIG REWRITE.
   std::vector<std::string> Lines() const;
   // Returns true if `password` is the default user's password. An empty string stands for no
@@ -101,6 +108,7 @@ class ConfiguredUsers {
   // Describes how the cluster's user `name` differs from the configured one. Returns an empty
   // string if they are equal.
   std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
+  bool is_cache() const;
   bool IgnoresPassword() const KIWI_REQUIRES(mu_);
 
   AclUsers& users_;

@@ -136,11 +136,11 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) 
     if (name.starts_with('@')) {
       set = SetOfCategory(name.substr(1));
     } else if (const commands::Command* const command =
-                   commands::CommandTable::Get().FindByName(CurrentCommandName(name))) {
+                   commands::CommandTable::Get().FindByName(name)) {
       set = SetOf(*command);
     } else if (const size_t bar = name.find('|'); bar != std::string_view::npos) {
       const commands::Command* const whole =
-          commands::CommandTable::Get().FindByName(CurrentCommandName(name.substr(0, bar)));
+          commands::CommandTable::Get().FindByName(name.substr(0, bar));
       if (whole != nullptr && whole->subcommands.empty() && allow) {
         selector.first_args.push_back(
             {.command_id = whole->id, .arg = std::string(name.substr(bar + 1))});

@@ -20,9 +20,8 @@
 namespace kiwi::acl {
 namespace {
 
-// Commands and categories that exist only in other servers or in earlier Kiwi versions. Rules may
-// name them, so that ACL files from those servers still load. A name that ends with "." or "|" is a
-// prefix.
+// Commands and categories that exist only in other servers. Rules may name them, so that ACL files
+// from those servers still load. A name that ends with "." or "|" is a prefix.
 constexpr std::string_view kForeignNames[] = {
     // Modules
     "@bloom", "@cms", "@cuckoo", "@tdigest", "@timeseries", "@topk", "_ft.", "bf.", "cf.", "cms.",
@@ -32,8 +31,6 @@ constexpr std::string_view kForeignNames[] = {
     "arinsert", "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan",
     "arseek", "arset", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
     "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
-    // Kiwi 0.9
-    "raft.backup", "raft.backup|",
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
     "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
@@ -62,8 +59,7 @@ bool IsHash(std::string_view text) {
 // Checks the name in a rule such as "+config|get". `name` omits the sign.
 AclError CheckCommandName(std::string_view name, bool allow) {
   const auto find = [](std::string_view full_name) -> const commands::Command* {
-    const commands::Command* const command =
-        commands::CommandTable::Get().FindByName(CurrentCommandName(full_name));
+    const commands::Command* const command = commands::CommandTable::Get().FindByName(full_name);
     return command == nullptr || command->Is(commands::kInternal) ? nullptr : command;
   };
   const size_t bar = name.rfind('|');
@@ -247,14 +243,16 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
 
 constexpr uint8_t kRecordFormat = 1;
 
-}  // namespace
-
-std::string_view CurrentCommandName(std::string_view name) {
-  const std::string lower = AsciiLower(name);
-  if (lower == "raft.snapshot") return "raft.checkpoint";
-  if (lower == "raft.void") return "raft.skip_poison";
-  return name;
+// The users in a backup of 0.10 may name two commands by an alias. Ignoring such a rule would lift
+// a denial.
+void RenameCommand(std::string* rule) {
+  if (rule->empty()) return;
+  const std::string name = rule->substr(1);
+  if (name == "raft.snapshot") *rule = rule->front() + std::string("raft.checkpoint");
+  if (name == "raft.void") *rule = rule->front() + std::string("raft.skip_poison");
 }
+
+}  // namespace
 
 std::string_view AclErrorText(AclError error) {
   switch (error) {
@@ -386,7 +384,11 @@ Status DecodeUser(std::string_view in, AclUserRules* user) {
                                             std::to_string(kRecordFormat)};
   }
   *user = {};
-  return Get(&in, user) && in.empty() ? Status() : malformed;
+  if (!Get(&in, user) || !in.empty()) return malformed;
+  for (AclSelectorRules& selector : user->selectors) {
+    for (std::string& rule : selector.commands) RenameCommand(&rule);
+  }
+  return {};
 }
 
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector, AclForm form) {

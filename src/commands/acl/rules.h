@@ -102,10 +102,6 @@ std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexa
 // Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
-// Maps a command name in a rule to the command's current name, so that a rule written for version
-// 0.9 still applies to a command that has since been renamed.
-std::string_view CurrentCommandName(std::string_view name);
-
 // Converts between a user and the value of its record (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);

@@ -276,6 +276,12 @@ std::string JoinNames(const AclUserTable& users) {
   return names;
 }
 
+// This record lists the digests of kKnownFileCommand, each in brackets.
+constexpr std::string_view kKnownFiles = "users-known-files";
+// Beyond this size, the oldest digests but the first are forgotten. The first is that of the file
+// with which the nodes were deployed, and to which a restarted container returns.
+constexpr size_t kKnownFilesBytesMax = 16 << 10;
+
 void Store(keyspace::Records& records, const std::string& name, const AclUserRules& rules) {
   std::string text = EncodeUser(rules);
   const keyspace::Records::Text present = records.Find(UserRecord(name));
@@ -373,6 +379,27 @@ void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   reply.Ok();
 }
 
+// Returns true if the digest is new.
+bool NoteFile(keyspace::Records& records, std::string_view digest) {
+  const keyspace::Records::Text present = records.Find(kKnownFiles);
+  std::string known = present != nullptr ? *present : "";
+  const std::string item = "[" + std::string(digest) + "]";
+  if (known.find(item) != std::string::npos) return false;
+  if (known.size() > kKnownFilesBytesMax) known.erase(known.find(']') + 1, kKnownFilesBytesMax / 2);
+  records.Set(kKnownFiles, known + item);
+  return true;
+}
+
+void KnownFile(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  NoteFile(records, args[1]);
+  reply.Ok();
+}
+
+void EditedUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  if (records.Find(kKnownFiles) == nullptr || !NoteFile(records, args[1])) return reply.Ok();
+  ReplaceUsers(records, args.subspan(1), reply);
+}
+
 void FirstUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   UsersAreSettled(records) ? reply.Ok() : FileUsers(records, args, reply);
 }
@@ -394,6 +421,8 @@ void ApplyUsersCommand(keyspace::Records& records, Args args, ReplyWriter& reply
   if (is(kDeleteUsersCommand)) return DeleteUsers(records, args, reply);
   if (is(kReplaceUsersCommand)) return ReplaceUsers(records, args, reply);
   if (is(kFileUsersCommand)) return FileUsers(records, args, reply);
+  if (is(kKnownFileCommand) && args.size() == 2) return KnownFile(records, args, reply);
+  if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(records, args, reply);
   if (is(kFirstUsersCommand)) return FirstUsers(records, args, reply);
 }
 

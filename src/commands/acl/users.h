@@ -171,6 +171,12 @@ inline constexpr std::string_view kFileUsersCommand = "_users-file";
 // Gives a new cluster the users configured on its first leader. Works like kFileUsersCommand, but
 // only if no user has been set yet. Arguments: [<user> <record>] ...
 inline constexpr std::string_view kFirstUsersCommand = "_users-first";
+// Records that the cluster has users that are no older than the ACL file with this digest.
+// Argument: <digest>
+inline constexpr std::string_view kKnownFileCommand = "_users-known";
+// Works like kReplaceUsersCommand if the cluster knows other ACL files, but not this one. A known
+// file must not undo the changes made since. Arguments: <digest> [<user> <record>] ...
+inline constexpr std::string_view kEditedUsersCommand = "_users-edited";
 
 // The common name prefix of all internal commands that change ACL users.
 inline constexpr std::string_view kUsersCommandPrefix = "_user";

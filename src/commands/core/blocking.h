@@ -28,7 +28,8 @@ struct Blocking {
   static constexpr size_t kGone = SIZE_MAX;
 
   keyspace::Type type;  // Type of the awaited keys.
-  // Returns how many of the clients waiting in `queue` can be served from `object` now.
+  // Returns how many elements `object` has for the clients waiting in `queue`. May be too low, but
+  // is 0 only if there are none.
   size_t (*servable)(const keyspace::Object& object, std::string_view queue);
   // Returns a number that changes whenever `object` gains data for waiting clients. If this
   // callback is null, any change to the key is assumed to be able to unblock a client.
@@ -39,6 +40,9 @@ struct Blocking {
   // Returns the timeout in milliseconds, or 0 for none. Returns nullopt if the call does not wait,
   // or if its arguments are malformed.
   std::optional<int64_t> (*timeout_ms)(Args args);
+  // Returns how many elements the call takes at most. Returns 0 if it may be answered without one,
+  // for example with an error, so that it must not wait for its turn. If null, a call takes one.
+  size_t (*demand)(Args args) = nullptr;
   // Returns the name of the queue in which the call waits. A key may have several queues, such as
   // one per consumer group. Each queue is served in order, independently of the others. If this
   // callback is null, each key has a single queue.

@@ -257,7 +257,7 @@ enum class Special : uint8_t {
   kUnwatch,
   kSelect,       // Changes the database for the rest of a transaction.
   kLeavesMulti,  // Runs at once, even inside MULTI: QUIT, RESET.
-  kPublish,      // Waits for the connection's earlier writes, as a read does.
+  kPublish,      // Is logged, unless a sole member can deliver it at once. Still not a write.
   kSubscribe,    // Replies with messages, which CLIENT REPLY does not suppress.
   kSync,         // Replies with an RDB file, which is sent in chunks.
   kMigrate,      // Runs on the client's node, and proposes its own writes.
@@ -355,7 +355,7 @@ struct CommandTraits {
   std::span<const CommandSpec> subcommands = {};
   ChannelRange channels = {};
   std::string_view tips = {};  // Separated by spaces.
-  uint64_t feature_level = 1;  // Lowest cluster level that allows the command (feature_level.h).
+  uint64_t feature_level = 0;  // Lowest cluster level that allows it (feature_level.h); 0: any.
   Growth growth = nullptr;     // Defaults to GrowthOfArgs.
   const Blocking* blocking = nullptr;  // For kBlocking.
   NoOp no_op = {};                     // For kWrite. If unset, every call goes through the log.

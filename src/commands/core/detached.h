@@ -11,16 +11,15 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 
+#include "base/runtime/future.h"
 #include "base/scheduler/priority.h"
 
 namespace kiwi::commands {
 
 // Lives from the first run of the handler until the call is answered.
 struct DetachedCall {
-  // Ends a suspension. Any thread may call it, exactly once. It never blocks.
-  using Resume = std::function<void()>;
-
   int64_t since_ns = 0;  // The monotonic time at which the call arrived.
   scheduler::Priority priority = scheduler::Priority::kNormal;  // For work that it hands on.
   // A larger reply would make the server close the connection.
@@ -29,10 +28,10 @@ struct DetachedCall {
   std::function<bool()> abandoned = {};
   // Whatever the handler keeps between its runs. It may be destroyed on a net loop.
   std::shared_ptr<void> state = {};
-  // To suspend the call, the handler sets this and returns without a reply. The function is then
-  // called once, and must see to it that its argument is called within a bounded time, and at
-  // shutdown. The request is then admitted again, and the handler runs again.
-  std::function<void(Resume)> suspend = {};
+  // To suspend the call, the handler sets this and returns without a reply. It must complete within
+  // a bounded time, also at a shutdown. The request is then admitted again, and the handler runs
+  // again.
+  std::optional<runtime::Future<Status>> awaited = {};
 };
 
 }  // namespace kiwi::commands

@@ -329,7 +329,9 @@ void Docs(Context& ctx) {
   }
 }
 
-void Count(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(PublicCommands().size())); }
+void CommandCount(Context& ctx) {
+  ctx.reply.Integer(static_cast<int64_t>(PublicCommands().size()));
+}
 
 // --- LIST ---
 
@@ -437,7 +439,7 @@ constexpr std::string_view kPerArgumentCost =
     "O(N) where N is the number of arguments to the command";
 
 constexpr CommandSpec kCommandSubcommands[] = {
-    Spec("count", Count, 2, kLoading | kStale, kNoKeys,
+    Spec("count", CommandCount, 2, kLoading | kStale, kNoKeys,
          {"", "2.8.13", "O(1)", "Returns the number of commands."}, {.categories = kCatConnection}),
     Spec("docs", Docs, -2, kLoading | kStale, kNoKeys,
          {"[command...]", "7.0.0", kPerCommand, "Returns the documentation of commands."},

@@ -45,15 +45,11 @@ class PubsubView {
  public:
   virtual ~PubsubView() = default;
 
-  // Sends a message to the subscribers on all nodes, and returns the number of receivers. `kind` is
-  // either kChannel, which also reaches pattern subscribers, or kShardChannel.
+  // Delivers a message without the log, which only a sole member may do. Returns the number of
+  // receivers. `kind` is either kChannel, which also reaches pattern subscribers, or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
-  // Returns an ordering marker for the messages that this node has published so far, or 0 if the
-  // node has no peers. When a message published through the log carries this marker, every node
-  // delivers the earlier messages first.
-  virtual uint64_t Barrier() = 0;
-  // Returns the number that Publish would return, and sends nothing.
+  // Returns the number of subscribers that a message would reach.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
   virtual bool AnySubscribers() const = 0;
   // Returns the subscribed channel or pattern names that match the glob `pattern`. An empty
@@ -62,30 +58,11 @@ class PubsubView {
   virtual uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const = 0;
 };
 
-// --- PUBLISH and SPUBLISH in the log ---
-//
-// Messages usually bypass the log, but those of scripts go through it. A transaction that publishes
-// both ways logs all of its messages, so that they keep their order.
-
-inline constexpr std::string_view kLoggedPublish = "_publish";
-inline constexpr std::string_view kLoggedShardChannel = "shard";
-
 // Returns kShardChannel for SPUBLISH and kChannel for PUBLISH. The two commands differ in their
 // specs: only SPUBLISH declares its channel as a key.
 inline SubscriptionKind PublishedKind(const Command& command) {
   return command.spec->keys.first != 0 ? SubscriptionKind::kShardChannel
                                        : SubscriptionKind::kChannel;
-}
-
-// Builds the kLoggedPublish command for a PUBLISH or SPUBLISH call. `receivers` is the count to
-// reply to the client, and `barrier` is the result of PubsubView::Barrier, both in decimal. The
-// returned views point into the parameters.
-inline std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
-                                                       std::string_view receivers,
-                                                       std::string_view barrier) {
-  const bool sharded = PublishedKind(command) == SubscriptionKind::kShardChannel;
-  return {kLoggedPublish, sharded ? kLoggedShardChannel : "channel", args[1], args[2], receivers,
-          barrier};
 }
 
 }  // namespace kiwi::commands

@@ -8,14 +8,12 @@
 #include <string_view>
 #include <vector>
 
+#include "base/runtime/future.h"
 #include "base/scheduler/priority.h"
 #include "commands/core/client_info.h"
 
 namespace kiwi::acl {
 struct AclUser;
-}
-namespace kiwi::peers {
-class Call;
 }
 namespace kiwi::pubsub {
 class ClientTracking;
@@ -98,7 +96,7 @@ class SessionView {
   virtual pubsub::ClientTracking& tracking() = 0;
   virtual replicas::ReplicaClient& replica() = 0;
   // The calls to other nodes that must end before the current replies are written and sent.
-  virtual std::vector<std::shared_ptr<peers::Call>>& peer_calls() = 0;
+  virtual std::vector<runtime::Future<Status>>& reply_holds() = 0;
 };
 
 // Returns session.Describe(), updated with the current database, RESP version and priority.

@@ -14,7 +14,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/printer.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
@@ -397,10 +396,7 @@ bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
   int64_t bytes_left = bytes_max;
-  // Version 0.9 refuses the data of any module before it has decoded anything.
-  const bool too_new = ctx.db.access().feature_level < keyspace::kJsonLevel &&
-                       body.starts_with(static_cast<char>(rdb::TypeCode::kModule2));
-  const bool valid = !too_new && rdb::DecodeValue(body, value, &bytes_left);
+  const bool valid = rdb::DecodeValue(body, value, &bytes_left);
   if (bytes_left < 0) {
     RefuseOverBudget(ctx);
     return false;

@@ -10,6 +10,7 @@
 #include "commands/core/expiry_args.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "keyspace/first_reads.h"
 #include "keyspace/object.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
@@ -96,6 +97,10 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
 void Evict(Context& ctx) {
   // A node may have chosen the keys before it applied the start of the import.
   if (ctx.keyspace.import_id() != 0) return ctx.reply.Integer(0);
+  if (const keyspace::Object* const victim = ctx.db.FindNoTouch(ctx.args.back())) {
+    ctx.keyspace.first_reads().NoteVictim(
+        victim->access().IdleSeconds(static_cast<uint32_t>(ctx.db.access().now_ms / 1000)));
+  }
   DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2));
 }
 

@@ -11,7 +11,6 @@
 #include "commands/core/spec.h"
 #include "commands/keys/dump.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/import_mode.h"
 
 namespace kiwi::commands {
@@ -92,10 +91,7 @@ constexpr CommandSpec kImportSubcommands[] = {
          SubcommandKey(kKeyRW | kKeyInsert),
          {"key serialized-value", "7.0.0", "O(N) where N is the size of the piece",
           "Adds the next piece, a DUMP payload, to a large value that is being imported."},
-         {.feature_level = keyspace::kImportModeLevel,
-          .growth = GrowthOfImportAppend,
-          .effect = effects::State,
-          .cost = NoCost}),
+         {.growth = GrowthOfImportAppend, .effect = effects::State, .cost = NoCost}),
     Spec("attach", ImportAttach, 3, kNoScript | kNoMulti | kLoading | kStale, kNoKeys,
          {"id", "7.0.0", "O(1)",
           "Lets the connection write while the import with this id runs, and at no other time."},
@@ -104,21 +100,20 @@ constexpr CommandSpec kImportSubcommands[] = {
          {"id", "7.0.0", "O(1)",
           "Enters import mode, in which nothing expires or is evicted, and only attached "
           "connections write."},
-         {.feature_level = keyspace::kImportModeLevel, .ends_batch = true}),
+         {.ends_batch = true}),
     Spec("end", ImportEnd, -3, kImportFlags | kLogged | kAllStripes, kNoKeys,
          {"id [MIGRATED]", "7.0.0", "O(1)",
           "Leaves import mode. MIGRATED records that the source's clients move here."},
-         {.feature_level = keyspace::kImportModeLevel, .ends_batch = true}),
+         {.ends_batch = true}),
     Help("7.0.0"),
     Spec("status", ImportStatus, 2, kImportFlags | kReadOnly | kAllStripes, kNoKeys,
-         {"", "7.0.0", "O(1)", "Returns the state and the id of the latest import."},
-         {.feature_level = keyspace::kImportModeLevel}),
+         {"", "7.0.0", "O(1)", "Returns the state and the id of the latest import."}),
 };
 
 constexpr CommandSpec kImportCommands[] = {
     Spec("import", nullptr, -2, 0, kNoKeys,
          {"", "7.0.0", "Depends on subcommand.", "Controls import mode, for kiwi-ctl import."},
-         {.subcommands = kImportSubcommands, .feature_level = keyspace::kImportModeLevel}),
+         {.subcommands = kImportSubcommands}),
 };
 
 }  // namespace

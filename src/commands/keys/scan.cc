@@ -13,7 +13,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/key_cursor.h"
 
 namespace kiwi::commands {
@@ -42,11 +41,8 @@ bool TooManyStars(std::string_view glob) {
   return stars > kMaxStars;
 }
 
-std::optional<keyspace::Type> TypeNamed(std::string_view name, uint64_t feature_level) {
+std::optional<keyspace::Type> TypeNamed(std::string_view name) {
   using keyspace::Type;
-  // A script must get the same reply on the nodes of version 0.9.
-  if (feature_level < keyspace::kJsonLevel && EqualsIgnoreCase(name, "rejson-rl"))
-    return std::nullopt;
 #define KIWI_ROW(type) \
   if (EqualsIgnoreCase(name, AsciiLower(TypeName(Type::k##type)))) return Type::k##type;
   KIWI_TYPES(KIWI_ROW)
@@ -54,8 +50,7 @@ std::optional<keyspace::Type> TypeNamed(std::string_view name, uint64_t feature_
   return std::nullopt;
 }
 
-void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, uint64_t feature_level,
-                      ScanOptions* options) {
+void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, ScanOptions* options) {
   while (parser.More()) {
     if (parser.Eat("count", 1)) {
       const int64_t count = parser.Int();
@@ -65,7 +60,7 @@ void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, uint64
       options->match = KeyPattern(parser.Next(), budget);
     } else if (scanned == Scanned::kKeys && parser.Eat("type", 1)) {
       const std::string_view name = UpToNul(parser.Next());
-      options->type = TypeNamed(name, feature_level);
+      options->type = TypeNamed(name);
       if (!options->type) parser.Fail("ERR unknown type name '" + std::string(name) + "'");
     } else if (parser.EatFlag("novalues", &options->names_only)) {
       parser.Require(scanned == Scanned::kHash, "ERR NOVALUES option can only be used in HSCAN");
@@ -80,7 +75,7 @@ void ParseScanOptions(ArgParser& parser, Scanned scanned, Budget* budget, uint64
 bool AsksForFewKeys(Args args) {
   ArgParser parser(args, 2);
   ScanOptions options;
-  ParseScanOptions(parser, Scanned::kKeys, nullptr, keyspace::kNewestFeatureLevel, &options);
+  ParseScanOptions(parser, Scanned::kKeys, nullptr, &options);
   return options.count <= kShortCount;
 }
 
@@ -123,7 +118,7 @@ bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor) {
 
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options) {
   ArgParser parser(ctx.args, first);
-  ParseScanOptions(parser, scanned, ctx.budget, ctx.db.access().feature_level, options);
+  ParseScanOptions(parser, scanned, ctx.budget, options);
   return parser.Check(ctx);
 }
 

@@ -45,15 +45,14 @@ Cost CostOfIndex(const StoredLibrary& library) {
 
 // Runs the text of a library, which registers its functions. Returns null and sets *error on a
 // failure. Sets *cost in either case.
-LibraryRef MakeLibrary(std::string_view text, std::string_view name, uint64_t feature_level,
-                       Cost* cost, std::string* error) {
+LibraryRef MakeLibrary(std::string_view text, std::string_view name, Cost* cost,
+                       std::string* error) {
   constexpr int64_t kInterpreterWork = 5000;
   auto library = std::make_shared<StoredLibrary>(text, name);
   std::vector<lua::Function> functions;
   const lua::InterpreterLease interpreter(lua::InterpreterLease::For::kApply);
-  *error = interpreter->Load(
-      {.id = library->id, .text = library->text, .library = true, .feature_level = feature_level},
-      &functions, &cost->work);
+  *error = interpreter->Load({.id = library->id, .text = library->text, .library = true},
+                             &functions, &cost->work);
   cost->work += kInterpreterWork;
   if (!error->empty()) return nullptr;
   for (lua::Function& function : functions) {
@@ -157,7 +156,7 @@ void FunctionLoad(Context& ctx) {
   }
   std::string error;
   Cost cost;
-  LibraryRef library = MakeLibrary(text, name, ctx.db.access().feature_level, &cost, &error);
+  LibraryRef library = MakeLibrary(text, name, &cost, &error);
   Spend(ctx.budget, cost);
   if (library == nullptr) return ctx.reply.Error(error);
   for (const StoredFunction& function : library->functions) {
@@ -202,7 +201,7 @@ void FunctionFlush(Context& ctx) {
 
 // --- DUMP and RESTORE ---
 
-void Dump(Context& ctx) { ctx.reply.Bulk(rdb::DumpFunctions(ctx.keyspace)); }
+void FunctionDump(Context& ctx) { ctx.reply.Bulk(rdb::DumpFunctions(ctx.keyspace)); }
 
 // Loads the libraries from the body of a FUNCTION RESTORE payload. On failure, sets *error and
 // returns false.
@@ -231,14 +230,14 @@ bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>*
     *error = lua::ParseLibraryHead(text, &name);
     if (!error->empty()) return false;
     Cost cost;
-    LibraryRef library = MakeLibrary(text, name, ctx.db.access().feature_level, &cost, error);
+    LibraryRef library = MakeLibrary(text, name, &cost, error);
     if (!take(cost) || library == nullptr) return false;
     libraries->push_back(std::move(library));
   }
   return true;
 }
 
-void Restore(Context& ctx) {
+void FunctionRestore(Context& ctx) {
   if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "FUNCTION");
   ArgParser parser(ctx.args, 3);
   const bool flush = parser.Eat("flush");
@@ -365,7 +364,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
     Spec("delete", ChangeLibraries<Delete>, 3, kWrite | kNoScript, kNoKeys,
          {"library", "7.0.0", "O(1)", "Removes a library of functions."},
          {.tips = kToAllShards, .effect = effects::Functions, .audited = {2, 2, 1}}),
-    Spec("dump", Dump, 2, kNoScript | kReadsKeyspace, kNoKeys,
+    Spec("dump", FunctionDump, 2, kNoScript | kReadsKeyspace, kNoKeys,
          {"", "7.0.0", kPerFunction, "Serializes all function libraries into one payload."}),
     Spec("flush", ChangeLibraries<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
          {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
@@ -383,7 +382,7 @@ constexpr CommandSpec kFunctionSubcommands[] = {
     Spec("load", ChangeLibraries<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
          {"[REPLACE] code", "7.0.0", "O(1)", "Stores a library of functions."},
          {.tips = kToAllShards, .effect = effects::Functions}),
-    Spec("restore", ChangeLibraries<Restore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
+    Spec("restore", ChangeLibraries<FunctionRestore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
          {"serialized-value [FLUSH | APPEND | REPLACE]", "7.0.0", kPerFunction,
           "Loads the function libraries in a FUNCTION DUMP payload."},
          {.tips = kToAllShards, .effect = effects::Functions}),
@@ -400,15 +399,13 @@ constexpr CommandSpec kFunctionCommands[] = {
 
 Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
                                                  const std::vector<std::string>& texts) {
-  // The libraries were accepted when they were loaded, so higher prices must not reject them now.
-  constexpr uint64_t kCheapestLevel = 1;
   LibrarySet libraries;
   for (const std::string& text : texts) {
     std::string name;
     std::string error = lua::ParseLibraryHead(text, &name);
     LibraryRef library = present.FindLibrary(name);
     if (Cost cost; error.empty() && (library == nullptr || library->text != text))
-      library = MakeLibrary(text, name, kCheapestLevel, &cost, &error);
+      library = MakeLibrary(text, name, &cost, &error);
     if (!error.empty() || !libraries.Add(std::move(library), &error))
       return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
   }
@@ -420,7 +417,7 @@ void ChangeFunctions(Context& ctx) {
   if (is("load") && ctx.args.size() >= 3) return FunctionLoad(ctx);
   if (is("delete") && ctx.args.size() == 3) return Delete(ctx);
   if (is("flush")) return FunctionFlush(ctx);
-  if (is("restore") && ctx.args.size() >= 3) return Restore(ctx);
+  if (is("restore") && ctx.args.size() >= 3) return FunctionRestore(ctx);
   ctx.reply.Error(kSyntaxError);
 }
 

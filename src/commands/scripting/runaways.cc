@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/coding.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 
 namespace kiwi::commands {
@@ -26,7 +25,6 @@ uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
 }  // namespace
 
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access) {
-  if (access.feature_level < keyspace::kCheckedBoundsLevel) return;
   std::string text;
   PutFixed(&text, access.log_index);
   PutFixed(&text, CountRunaways(records, access.log_index) + 1);

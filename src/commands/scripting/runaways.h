@@ -16,7 +16,7 @@ namespace kiwi::commands {
 inline constexpr std::string_view kAfterRunaways =
     "BUSY The script was not run, because several scripts just before it exceeded their limit";
 
-// Counts a runaway of the entry that is being applied. Does nothing at feature level 1.
+// Counts a runaway of the entry that is being applied.
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access);
 // Returns true if a script of the entry that is being applied must be refused with kAfterRunaways.
 bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access);

@@ -24,18 +24,16 @@ void ScriptLoad(Context& ctx) {
   {
     const lua::InterpreterLease interpreter(lua::InterpreterLease::For::kApply);
     int64_t work = 0;
-    const std::string error = interpreter->Load({.id = loaded->id,
-                                                 .text = loaded->text,
-                                                 .hash_seed = ctx.keyspace.hash_seed(),
-                                                 .feature_level = ctx.db.access().feature_level},
-                                                nullptr, &work);
+    const std::string error = interpreter->Load(
+        {.id = loaded->id, .text = loaded->text, .hash_seed = ctx.keyspace.hash_seed()}, nullptr,
+        &work);
     Spend(ctx.budget, {.work = work});
     if (!error.empty()) return ctx.reply.Error(error);
   }
   ctx.reply.Bulk(ctx.keyspace.scripts().Add(loaded)->sha);
 }
 
-void Exists(Context& ctx) {
+void ScriptExists(Context& ctx) {
   const Args shas = ctx.args.subspan(2);
   ctx.reply.Array(shas.size());
   for (const std::string_view sha : shas) {
@@ -79,7 +77,7 @@ void Debug(Context& ctx) {
 constexpr CommandSpec kScriptSubcommands[] = {
     Spec("debug", Debug, -3, kNoScript, kNoKeys,
          {"(YES | SYNC | NO) [engine]", "3.2.0", "O(1)", "Sets the debug mode of scripts."}),
-    Spec("exists", Exists, -3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
+    Spec("exists", ScriptExists, -3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
          {"sha1...", "2.6.0", "O(N) where N is the number of scripts asked for",
           "Checks which of the given scripts are stored."},
          {.tips = "request_policy:all_shards response_policy:agg_logical_and",

@@ -42,7 +42,6 @@ enum LoggedFlag : uint8_t {
   kLoggedRestricted = 4,
   kLoggedRenames = 8,
   kLoggedAllowAll = 16,
-  kLoggedBarrier = 32,
 };
 
 struct LoggedName {
@@ -65,13 +64,11 @@ std::string EncodeLoggedName(const LoggedName& name) {
                                       (admission.cluster_mode ? kLoggedClusterMode : 0) |
                                       (admission.allow_all ? kLoggedAllowAll : 0) |
                                       (name.user ? kLoggedRestricted : 0) |
-                                      (admission.renames.empty() ? 0 : kLoggedRenames) |
-                                      (admission.barrier == 0 ? 0 : kLoggedBarrier)));
+                                      (admission.renames.empty() ? 0 : kLoggedRenames)));
   PutLengthPrefixed(&out, admission.write_error);
   PutLengthPrefixed(&out, admission.receivers);
   PutLengthPrefixed(&out, name.user.value_or(""));
   if (!admission.renames.empty()) PutLengthPrefixed(&out, admission.renames);
-  if (admission.barrier != 0) PutFixed(&out, admission.barrier);
   return out.append(name.body);
 }
 
@@ -86,7 +83,6 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
     return false;
   }
   if ((flags & kLoggedRenames) != 0 && !GetLengthPrefixed(&in, &admission.renames)) return false;
-  if ((flags & kLoggedBarrier) != 0 && !GetFixed(&in, &admission.barrier)) return false;
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
   admission.allow_all = (flags & kLoggedAllowAll) != 0;
@@ -290,8 +286,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const lua::Program program{.id = target.program->id,
                              .text = target.program->text,
                              .library = target.script == nullptr,
-                             .hash_seed = ctx.keyspace.hash_seed(),
-                             .feature_level = ctx.db.access().feature_level};
+                             .hash_seed = ctx.keyspace.hash_seed()};
   const bool repeats =
       ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
   const lua::CallResult result = interpreter->Call(program,
@@ -379,46 +374,47 @@ constexpr std::string_view kReadKeysNote =
 constexpr uint16_t kAnyUse = kKeyRW | kKeyAccess | kKeyUpdate;
 constexpr uint16_t kReadUse = kKeyRO | kKeyAccess;
 
-constexpr KeySpec kKeys[] = {
+constexpr KeySpec kScriptKeys[] = {
     {.flags = kAnyUse, .begin = 2, .last = -1, .notes = kKeysNote, .numbered = true}};
 constexpr KeySpec kShaKeys[] = {{.flags = kAnyUse, .begin = 2, .last = -1, .numbered = true}};
-constexpr KeySpec kReadKeys[] = {
+constexpr KeySpec kScriptReadKeys[] = {
     {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
 constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
 
 // kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script
 // reruns on a worker.
-constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
-                            kScript | kAllStripes | kCheap;
+constexpr uint32_t kScriptFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys |
+                                  kMovableKeys | kScript | kAllStripes | kCheap;
 
 constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
 constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";
 
 constexpr CommandSpec kEvalCommands[] = {
-    Spec("eval", RunScript, -3, kFlags | kLogged, {.key_specs = kKeys, .find_keys = FindScriptKeys},
+    Spec("eval", RunScript, -3, kScriptFlags | kLogged,
+         {.key_specs = kScriptKeys, .find_keys = FindScriptKeys},
          {"script numkeys [key...] [arg...]", "2.6.0", kScriptCost, "Runs a Lua script."},
          {.cost = MeteredCost}),
-    Spec("evalsha", RunScript, -3, kFlags | kLogged,
+    Spec("evalsha", RunScript, -3, kScriptFlags | kLogged,
          {.key_specs = kShaKeys, .find_keys = FindScriptKeys},
          {"sha1 numkeys [key...] [arg...]", "2.6.0", kScriptCost,
           "Runs a stored Lua script by its SHA-1."},
          {.special = Special::kEvalSha, .audited = {1, 1, 1}, .cost = MeteredCost}),
-    Spec("eval_ro", RunScript, -3, kFlags | kReadOnly,
-         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+    Spec("eval_ro", RunScript, -3, kScriptFlags | kReadOnly,
+         {.key_specs = kScriptReadKeys, .find_keys = FindScriptKeys},
          {"script numkeys [key...] [arg...]", "7.0.0", kScriptCost,
           "Runs a Lua script that only reads."},
          {.cost = MeteredCost}),
-    Spec("evalsha_ro", RunScript, -3, kFlags | kReadOnly,
+    Spec("evalsha_ro", RunScript, -3, kScriptFlags | kReadOnly,
          {.key_specs = kShaReadKeys, .find_keys = FindScriptKeys},
          {"sha1 numkeys [key...] [arg...]", "7.0.0", kScriptCost,
           "Runs a stored Lua script that only reads, by its SHA-1."},
          {.special = Special::kEvalSha, .audited = {1, 1, 1}, .cost = MeteredCost}),
-    Spec("fcall", RunScript, -3, kFlags | kLogged,
-         {.key_specs = kKeys, .find_keys = FindScriptKeys},
+    Spec("fcall", RunScript, -3, kScriptFlags | kLogged,
+         {.key_specs = kScriptKeys, .find_keys = FindScriptKeys},
          {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost, "Calls a function."},
          {.audited = {1, 1, 1}, .cost = MeteredCost}),
-    Spec("fcall_ro", RunScript, -3, kFlags | kReadOnly,
-         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+    Spec("fcall_ro", RunScript, -3, kScriptFlags | kReadOnly,
+         {.key_specs = kScriptReadKeys, .find_keys = FindScriptKeys},
          {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost,
           "Calls a function that only reads."},
          {.audited = {1, 1, 1}, .cost = MeteredCost}),

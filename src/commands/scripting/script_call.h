@@ -55,7 +55,6 @@ struct ScriptAdmission {
   bool allow_all = false;        // Allows kNoScript commands (DEBUG SET-DISABLE-DENY-SCRIPTS).
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.
-  uint64_t barrier = 0;          // From PubsubView::Barrier, if the script may publish.
   std::string_view renames;      // From Renames::Encode.
 };
 
@@ -74,6 +73,7 @@ struct ScriptRun {
   int64_t budget = 0;
   ScriptAdmission admission;
   End end = End::kAnswered;
+  bool deterministic = true;  // It has called no command that a logged script must not call.
 };
 
 // Returns the stripes of the keys that the call declares.

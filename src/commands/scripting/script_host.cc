@@ -186,6 +186,7 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
     return true;
   }
   if (options_.run != nullptr) {
+    if (!IsDeterministic(*command)) options_.run->deterministic = false;
     const uint64_t held = options_.run->held.bits();
     if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
       return GiveUp(ScriptRun::End::kOtherKeys);
@@ -234,7 +235,7 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {
   const SubscriptionKind kind = PublishedKind(command);
   ctx_.keyspace.TellPublished(kind == SubscriptionKind::kShardChannel, args[1], args[2],
-                              options_.admission.barrier);
+                              /*counts=*/false);
   reply.Integer(static_cast<int64_t>(receivers_.Find(kind, args[1])));
 }
 

@@ -19,7 +19,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -592,10 +591,8 @@ uint64_t EndOfBitfield(Args args) {
 Cost ExcessOfBitfield(const Command& command, Args args, const keyspace::Db& db) {
   constexpr size_t kArgsPerWrite = 4;
   Cost cost = CostOfExtension<EndOfBitfield>(command, args, db);
-  if (db.access().feature_level >= keyspace::kCheckedBoundsLevel) {
-    const auto writes_max = static_cast<int64_t>((args.size() - 2) / kArgsPerWrite);
-    cost.work += std::max<int64_t>(writes_max - 1, 0) * CopyWork(args[1].size());
-  }
+  const auto writes_max = static_cast<int64_t>((args.size() - 2) / kArgsPerWrite);
+  cost.work += std::max<int64_t>(writes_max - 1, 0) * CopyWork(args[1].size());
   return cost;
 }
 

@@ -75,6 +75,12 @@ bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends) {
   return !parser.ok() || AnyExists(request.keys, db);
 }
 
+size_t DemandOfRequest(Args args, const PopEnds& ends) {
+  ArgParser parser(args, 2);
+  const PopRequest request = ParsePopRequest(parser, ends);
+  return parser.ok() ? request.count : 0;
+}
+
 RandomPicks ParseRandomPicks(ArgParser& parser, std::string_view option) {
   const RandomPicks picks = {.count = parser.IntBetween(-INT64_MAX, INT64_MAX),
                              .with_values = parser.Eat(option)};

@@ -77,6 +77,7 @@ std::optional<int64_t> TimeoutOfKeys(Args args);
 // Implementations of Blocking::ready and Blocking::timeout_ms for BLMPOP and BZMPOP, whose
 // arguments are a timeout followed by a PopRequest.
 bool ReadyOfRequest(Args args, const keyspace::Db& db, const PopEnds& ends);
+size_t DemandOfRequest(Args args, const PopEnds& ends);
 std::optional<int64_t> TimeoutOfRequest(Args args);
 
 // --- random picks ---

@@ -20,7 +20,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
 #include "commands/types/json.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/parser.h"
 #include "keyspace/json/path.h"
 #include "keyspace/json/printer.h"
@@ -410,8 +409,7 @@ void JsonDebugMemory(Context& ctx) {
 
 // --- the table ---
 
-constexpr CommandTraits kJsonReadTraits = {.feature_level = keyspace::kJsonLevel,
-                                           .cost = MeteredCost};
+constexpr CommandTraits kJsonReadTraits = {.cost = MeteredCost};
 constexpr std::string_view kJsonReadComplexity = "O(N) where N is the size of the document";
 
 constexpr CommandSpec JsonReadSpec(std::string_view name, Handler handler, int arity,
@@ -425,20 +423,17 @@ constexpr CommandSpec kJsonDebugSubcommands[] = {
     Spec("memory", JsonDebugMemory, -3, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
          {"key [path]", "8.0.0", kJsonReadComplexity,
           "Returns the bytes that the values at a path take."},
-         {.feature_level = keyspace::kJsonLevel,
-          .determinism = Determinism::kNever,
-          .cost = MeteredCost}),
+         {.determinism = Determinism::kNever, .cost = MeteredCost}),
 };
 
 constexpr CommandSpec kJsonReadCommands[] = {
     JsonReadSpec("json.get", JsonGet, -2,
                  "key [INDENT indent] [NEWLINE newline] [SPACE space] [path...]",
                  "Returns the values at one or more paths as JSON text."),
-    Spec(
-        "json.mget", JsonMget, -3, kReadOnly, {{1, -2, 1}, kKeyRO | kKeyAccess},
-        {"key... path", "8.0.0", "O(N) where N is the size of the documents",
-         "Returns the values at one path in several documents."},
-        {.feature_level = keyspace::kJsonLevel, .cost = MeteredCost, .excess = CostOfRepeatedKeys}),
+    Spec("json.mget", JsonMget, -3, kReadOnly, {{1, -2, 1}, kKeyRO | kKeyAccess},
+         {"key... path", "8.0.0", "O(N) where N is the size of the documents",
+          "Returns the values at one path in several documents."},
+         {.cost = MeteredCost, .excess = CostOfRepeatedKeys}),
     JsonReadSpec("json.type", JsonType, -2, "key [path]",
                  "Returns the types of the values at a path."),
     JsonReadSpec("json.strlen", JsonStrlen, -2, "key [path]",
@@ -455,7 +450,7 @@ constexpr CommandSpec kJsonReadCommands[] = {
                  "Returns the values at a path as nested replies."),
     Spec("json.debug", nullptr, -2, 0, kNoKeys,
          {"", "8.0.0", "Depends on subcommand.", "Inspects JSON documents."},
-         {.subcommands = kJsonDebugSubcommands, .feature_level = keyspace::kJsonLevel}),
+         {.subcommands = kJsonDebugSubcommands}),
 };
 
 }  // namespace

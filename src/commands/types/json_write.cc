@@ -15,7 +15,6 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/json.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/parser.h"
 #include "keyspace/json/patch.h"
 #include "keyspace/json/path.h"
@@ -581,7 +580,6 @@ constexpr CommandSpec JsonWriteSpec(std::string_view name, Handler handler, int 
                                     uint32_t flags, std::string_view syntax,
                                     std::string_view summary, CommandTraits traits,
                                     const KeyArgs& keys = kReadsAndUpdatesKey) {
-  traits.feature_level = keyspace::kJsonLevel;
   if (traits.events.event_class == 0) traits.events = {'d', name};
   traits.effect = SendDocuments;
   traits.excess = NoCost;  // The handler finds the excess with its meter.

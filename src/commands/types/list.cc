@@ -428,16 +428,21 @@ void Blmpop(Context& ctx) {
   if (parser.Check(ctx) && TimeoutArg(ctx, ctx.args[1])) PopFromFirst(ctx, request);
 }
 
-// Returns true if a blocked move can run: either the source list exists, or the arguments are
-// malformed. The destination is not checked.
-bool ReadyToMove(Args args, const Db& db) {
+size_t DemandOfMove(Args args) {
   ArgParser parser(args, 3);
   if (parser.rest().size() > 1) ParseMoveEnds(parser);
   NextTimeoutMs(parser);
-  return !parser.ok() || db.FindNoTouch(args[1]) != nullptr;
+  return parser.ok() ? 1 : 0;
+}
+
+// Returns true if a blocked move can run: either the source list exists, or the arguments are
+// malformed. The destination is not checked.
+bool ReadyToMove(Args args, const Db& db) {
+  return DemandOfMove(args) == 0 || db.FindNoTouch(args[1]) != nullptr;
 }
 
 bool BlmpopReady(Args args, const Db& db) { return ReadyOfRequest(args, db, kListEnds); }
+size_t BlmpopDemand(Args args) { return DemandOfRequest(args, kListEnds); }
 
 size_t Elements(const Object& list, std::string_view /*queue*/) {
   return keyspace::ListReader(list).size();
@@ -449,11 +454,13 @@ constexpr Blocking kMoves{.type = Type::kList,
                           .servable = Elements,
                           .ready = ReadyToMove,
                           .timeout_ms = TimeoutOfKeys,
+                          .demand = DemandOfMove,
                           .first_key_only = true};
 constexpr Blocking kPopsMany{.type = Type::kList,
                              .servable = Elements,
                              .ready = BlmpopReady,
-                             .timeout_ms = TimeoutOfRequest};
+                             .timeout_ms = TimeoutOfRequest,
+                             .demand = BlmpopDemand};
 
 constexpr uint16_t kPopFlags = kKeyRW | kKeyAccess | kKeyDelete;
 constexpr KeySpec kBlmpopKeys[] = {

@@ -16,7 +16,6 @@
 #include "commands/core/spec.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -75,17 +74,13 @@ void Srem(Context& ctx) {
 
 // Removes `count` random members, and replies with each. The set must have that many.
 void PopRandom(Context& ctx, size_t count) {
-  // Each writer looks up the key, and adds one change to the checksum that nodes compare. Nodes of
-  // feature level 1 expect a change for each member.
-  const bool one_change = ctx.db.access().feature_level >= keyspace::kCheckedBoundsLevel;
   Random random(ctx.seed);
   NoteEffect(ctx, "srem", ctx.args[1]);
-  std::optional<SetWriter> set;
+  SetWriter set(ctx.db, ctx.args[1]);
   for (; count > 0; --count) {
-    if (!set || !one_change) set.emplace(ctx.db, ctx.args[1]);
-    const SetReader reader(*set->object());
+    const SetReader reader(*set.object());
     const std::string member(reader.At(random.Below(reader.size())));
-    set->Remove(member);
+    set.Remove(member);
     const std::string_view removed[] = {member};
     ExtendEffect(ctx, removed);
     ctx.reply.Bulk(member);

@@ -9,7 +9,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -221,7 +220,7 @@ void NoteClaims(const Context& ctx, std::string_view key, const keyspace::Stream
 }
 
 void SpendOnLookups(Context& ctx, size_t count) {
-  if (ctx.script != nullptr && ctx.db.access().feature_level >= keyspace::kCheckedBoundsLevel)
+  if (ctx.script != nullptr)
     Spend(ctx.budget, {.work = static_cast<int64_t>(count) * 2 * kElementWork});
 }
 

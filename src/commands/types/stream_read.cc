@@ -19,7 +19,6 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
-#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -144,22 +143,20 @@ std::optional<int64_t> BlockMs(Args args) {
 
 // Resolves the special ids "$" and "+": sets *id to the id after which reading starts. Returns
 // false for any other text.
-bool MomentId(const Db& db, std::string_view text, const Stream* stream, StreamId* id) {
+bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
   const bool from_start = stream == nullptr || (text == "+" && stream->size() == 0);
   *id = from_start ? StreamId() : stream->last_id;
   if (text == "$" || from_start) return true;
-  // The entry with last_id may have been deleted. Version 0.9 then found nothing.
-  if (db.access().feature_level >= keyspace::kStreamFixesLevel) *id = stream->last_entry();
-  id->Decrement();  // The reply starts with the last entry.
+  *id = stream->last_entry();  // The entry with last_id may have been deleted.
+  id->Decrement();             // The reply starts with the last entry.
   return true;
 }
 
 // Sets *id to the id after which to start reading the i-th stream. Returns an error message, or an
 // empty string on success.
-std::string ResolveId(const ReadArgs& read, const Db& db, size_t i, const Object* object,
-                      StreamId* id) {
+std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, StreamId* id) {
   if (object != nullptr && object->type() != keyspace::Type::kStream)
     return std::string(kWrongType);
   const Stream* const stream = object == nullptr ? nullptr : &StreamOf(*object);
@@ -178,7 +175,7 @@ std::string ResolveId(const ReadArgs& read, const Db& db, size_t i, const Object
     *id = kUndelivered;
     if (text == ">") return {};
   } else {
-    if (MomentId(db, text, stream, id)) return {};
+    if (MomentId(text, stream, id)) return {};
     if (text == ">") {
       return "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
              "<consumer> option.";
@@ -270,7 +267,7 @@ bool IsReady(Args args, const Db& db) {
   for (size_t i = 0; i < read.keys.size(); ++i) {
     const Object* const object = db.FindNoTouch(read.keys[i]);
     StreamId id;
-    if (!ResolveId(read, db, i, object, &id).empty()) return true;
+    if (!ResolveId(read, i, object, &id).empty()) return true;
     if (object != nullptr && HasWork(read, db, StreamOf(*object), id)) return true;
   }
   return false;
@@ -286,14 +283,6 @@ struct StreamResult {
 };
 
 // --- XREADGROUP ---
-
-// Returns the cost of the search that CLAIM has made in the stream.
-Cost CostOfClaimSearch(const ReadArgs& read, const Db& db, const Stream& stream, int64_t examined) {
-  if (db.access().feature_level >= keyspace::kCheckedBoundsLevel)
-    return {.work = examined * 4 * kElementWork};
-  const auto pending = static_cast<int64_t>(stream.FindGroup(read.group)->pending().size());
-  return {.work = pending * kElementWork / 2};
-}
 
 // Assigns the entries that CLAIM has found to the consumer.
 void ClaimIdle(Context& ctx, const ReadArgs& read, size_t i,
@@ -358,7 +347,7 @@ StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId af
   if (read.claim_idle_ms) {
     Claimable claimable;
     if (after == kUndelivered) claimable = FindClaimable(read, ctx.db, before, read.limit);
-    Spend(ctx.budget, CostOfClaimSearch(read, ctx.db, before, claimable.examined));
+    Spend(ctx.budget, {.work = claimable.examined * 4 * kElementWork});
     found.claimed = std::move(claimable.entries);
   }
   found.any = !found.claimed.empty() || HasEntriesWithoutClaim(read, before, after);
@@ -424,7 +413,7 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   std::string error = read.error;
   ids->resize(read.keys.size());
   for (size_t i = 0; i < ids->size() && error.empty(); ++i) {
-    error = ResolveId(read, ctx.db, i, ctx.db.Find(read.keys[i]), &(*ids)[i]);
+    error = ResolveId(read, i, ctx.db.Find(read.keys[i]), &(*ids)[i]);
   }
   if (!error.empty()) ctx.reply.Error(error);
   return error.empty();
@@ -480,8 +469,6 @@ void Read(Context& ctx) {
 // Returns the cost of the replies for keys that XREADGROUP names again and again, and of looking up
 // or storing its names in every stream but the first.
 Cost ExcessOfGroupRead(const Command& command, Args args, const Db& db) {
-  if (db.access().feature_level < keyspace::kCheckedBoundsLevel)
-    return CostOfRepeatedKeys(command, args, db);
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (read.keys.size() < 2) return {};
   const auto further = static_cast<int64_t>(read.keys.size() - 1);
@@ -521,14 +508,22 @@ bool MayOfferReleased(const Stream& stream, const StreamGroup& group) {
   return offers;
 }
 
-// Blocking::servable for XREADGROUP. Wakes one client at a time, since each may take all available
-// entries.
+// Blocking::servable for XREADGROUP.
 size_t GroupReaders(const Object& object, std::string_view queue) {
   const Stream& stream = StreamOf(object);
   const StreamGroup* const group = stream.FindGroup(queue.substr(1));
   if (group == nullptr) return Blocking::kGone;
-  const bool offers_released = queue[0] == kClaimingQueue && MayOfferReleased(stream, *group);
-  return offers_released || HasUndelivered(stream, *group) ? 1 : 0;
+  if (HasUndelivered(stream, *group))
+    return static_cast<size_t>(std::max<int64_t>(1, stream.Lag(*group).value_or(1)));
+  return queue[0] == kClaimingQueue && MayOfferReleased(stream, *group) ? 1 : 0;
+}
+
+size_t DemandOfGroupRead(Args args) {
+  const ReadArgs read = ParseRead(args, /*grouped=*/true);
+  const bool only_new =
+      read.error.empty() && !read.claim_idle_ms &&
+      std::ranges::all_of(read.ids, [](std::string_view id) { return id == ">"; });
+  return only_new ? read.limit : 0;
 }
 
 // Returns how long a blocked XREADGROUP CLAIM should wait before checking again for entries that
@@ -592,6 +587,7 @@ constexpr Blocking kGroupReads{.type = keyspace::Type::kStream,
                                .servable = GroupReaders,
                                .ready = IsReady<true>,
                                .timeout_ms = BlockMs<true>,
+                               .demand = DemandOfGroupRead,
                                .queue = QueueOfGroup,
                                .recheck_ms = MsUntilClaimable,
                                .needs_key = true};

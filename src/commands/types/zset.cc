@@ -364,6 +364,7 @@ void Bzmpop(Context& ctx) {
 }
 
 bool BzmpopReady(Args args, const keyspace::Db& db) { return ReadyOfRequest(args, db, kZsetEnds); }
+size_t BzmpopDemand(Args args) { return DemandOfRequest(args, kZsetEnds); }
 
 constexpr uint16_t kPopped = kKeyRW | kKeyAccess | kKeyDelete;
 constexpr KeySpec kZmpopKeys[] = {{.flags = kPopped, .begin = 1, .last = -1, .numbered = true}};
@@ -377,8 +378,11 @@ size_t Members(const Object& set, std::string_view /*queue*/) { return ZsetReade
 
 constexpr Blocking kZpops{
     .type = Type::kZset, .servable = Members, .ready = ReadyOfKeys, .timeout_ms = TimeoutOfKeys};
-constexpr Blocking kZpopsMany{
-    .type = Type::kZset, .servable = Members, .ready = BzmpopReady, .timeout_ms = TimeoutOfRequest};
+constexpr Blocking kZpopsMany{.type = Type::kZset,
+                              .servable = Members,
+                              .ready = BzmpopReady,
+                              .timeout_ms = TimeoutOfRequest,
+                              .demand = BzmpopDemand};
 
 // --- members, ranks, random picks and scans ---
 

@@ -1,8 +1,6 @@
 #include "ctl/import/feed.h"
 
-#include <chrono>
-#include <thread>
-
+#include "base/runtime/runtime.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
@@ -12,7 +10,7 @@ Status Reconnect(const FeedContext& context, const Status& why, FunctionRef<Stat
   constexpr int64_t kShortTimeoutNs = 2'000'000'000;
   PrintNote(std::string(why.message()) + "; connecting again");
   const int64_t broken_ns = context.clock->MonotonicNs();
-  while (true) {
+  for (runtime::Backoff backoff(100ms, 500ms);;) {
     Status status = attempt();
     if (status.code() != StatusCode::kNetwork) return status;
     const bool fail_fast = *context.stop || NobodyListens(context.server->address().address);
@@ -25,7 +23,7 @@ Status Reconnect(const FeedContext& context, const Status& why, FunctionRef<Stat
               "the source cannot be reached, so Kiwi may lack its last writes: " +
                   std::string(status.message())};
     }
-    std::this_thread::sleep_for(std::chrono::milliseconds(500));
+    runtime::Pause(backoff.Next());
   }
 }
 

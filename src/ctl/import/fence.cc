@@ -7,11 +7,12 @@
 #include <optional>
 #include <set>
 #include <sstream>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
+#include "base/runtime/service.h"
 #include "ctl/import/source.h"
 #include "request/errors.h"
 
@@ -63,7 +64,7 @@ Status AwaitHealthyMaster(client::Client* sentinel, const std::string& name,
               "failover starts. Repeat --unpause or, if the master is gone, run SENTINEL SET " +
                   name + " down-after-milliseconds " + std::to_string(down_after_ms)};
     }
-    std::this_thread::sleep_for(std::chrono::milliseconds(50));
+    runtime::Pause(50ms);
   }
 }
 
@@ -278,16 +279,9 @@ class SourceFence::Guard {
         was_replica_(IsReplica(info)),
         server_(address),
         state_{.address = address.address},
-        info_(info),
-        thread_([this] { RenewUntilEnd(); }) {}
-
-  ~Guard() {
-    {
-      const MutexLock lock(mu_);
-      ending_ = true;
-    }
-    ended_.NotifyAll();
-    thread_.join();
+        info_(info) {
+    // Without the thread, the pause runs out, which Check reports.
+    (void)thread_.StartLoop([this] { RenewUntilEnd(); });
   }
 
   Status Renew() {
@@ -329,11 +323,10 @@ class SourceFence::Guard {
 
   void RenewUntilEnd() {
     const std::atomic<bool>* const stop = fence_->options_.stop;
-    const MutexLock lock(mu_);
-    while (!ending_) {
-      ended_.WaitFor(mu_, kRenewPeriod);
+    while (thread_.Sleep(kRenewPeriod)) {
+      const MutexLock lock(mu_);
       // The result can be ignored: state_ keeps the error, and Check repeats the renewal.
-      if (!ending_ && fence_->pause_ms_ != 0 && !*stop) (void)RenewLocked();
+      if (fence_->pause_ms_ != 0 && !*stop) (void)RenewLocked();
     }
   }
 
@@ -409,14 +402,12 @@ class SourceFence::Guard {
   const bool was_replica_;
 
   mutable Mutex mu_;
-  CondVar ended_;
   SourceServer server_ KIWI_GUARDED_BY(mu_);
   ServerState state_ KIWI_GUARDED_BY(mu_);
   std::string info_ KIWI_GUARDED_BY(mu_);
   // The connection names of the connected Sentinels, without the "-cmd" or "-pubsub" suffix.
   std::set<std::string> sentinels_ KIWI_GUARDED_BY(mu_);
-  bool ending_ KIWI_GUARDED_BY(mu_) = false;
-  std::thread thread_;
+  runtime::Service thread_{"kiwi-fence"};
 };
 
 SourceFence::SourceFence(const client::ConnectOptions& login, const Options& options,

@@ -7,6 +7,7 @@
 #include <tuple>
 #include <utility>
 
+#include "backup/redis_commands.h"
 #include "base/coding.h"
 #include "base/numbers.h"
 #include "commands/keys/dump.h"
@@ -481,7 +482,7 @@ Result<std::vector<KeyState>> ReadKeyStates(Queryable* server, uint64_t db,
     const int64_t base_ms =
         options.durations ? std::min(now_ms, INT64_MAX - std::max<int64_t>(time, 0)) : 0;
     states[i].expires_at_ms = time < 0 ? 0 : base_ms + time;
-    if (options.dump) ConvertDocumentPayload(&replies[at + 1].text);
+    if (options.dump) backup::ConvertDocumentPayload(&replies[at + 1].text);
     if (!options.dump || (options.plain_reads && IsUnusableDump(replies[at + 1]))) {
       without_dump.push_back({&keys[i], &states[i]});
     } else if (replies[at + 1].error) {

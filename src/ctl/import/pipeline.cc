@@ -5,13 +5,12 @@
 
 #include <algorithm>
 #include <array>
-#include <chrono>
 #include <map>
 #include <string_view>
-#include <thread>
 #include <utility>
 
 #include "base/hash.h"
+#include "base/runtime/runtime.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 #include "ctl/output.h"
@@ -267,7 +266,7 @@ Status Pipeline::Recover(const Status& why) {
       PrintNote(std::string(why.message()) + "; trying again");
     }
     if (now_ns - failing_since_ns_ > timeout_ns) return Unavailable(why);
-    std::this_thread::sleep_for(std::chrono::milliseconds(kRetryDelayMs));
+    runtime::Pause(kRetryDelayMs * 1ms);
   }
   client_ = nullptr;
   Result<std::unique_ptr<Client>> client =

@@ -1,164 +1,18 @@
 #include "ctl/import/replayer.h"
 
-#include <hiredis/hiredis.h>
-
-#include <array>
-#include <cstdlib>
 #include <map>
-#include <new>
-#include <span>
 #include <utility>
 
+#include "backup/redis_commands.h"
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"
-#include "ctl/import/documents.h"
 #include "ctl/import/pipeline.h"
 
 namespace kiwi::ctl {
 
-// --- Parsing ---
-
 namespace {
-
-constexpr size_t kLengthLineBytesMax = 32;
-
-Status NotACommand(const std::string& reason) {
-  return {StatusCode::kCorruption, "expected a command: " + reason};
-}
-
-}  // namespace
-
-CommandReader::CommandReader() : reader_(redisReaderCreate(), redisReaderFree) {
-  if (reader_ == nullptr) throw std::bad_alloc();
-}
-
-void CommandReader::Feed(std::string_view bytes) {
-  // If this fails, Next() returns the error.
-  redisReaderFeed(reader_.get(), bytes.data(), bytes.size());
-  fed_bytes_ += bytes.size();
-}
-
-std::string_view CommandReader::Unparsed() const {
-  return {reader_->buf + reader_->pos, reader_->len - reader_->pos};
-}
-
-Result<bool> CommandReader::Next(std::vector<std::string>* args) {
-  if (reader_->err != 0) return NotACommand(reader_->errstr);
-  if (!within_command_) {
-    // A master may send newlines between commands, and an AOF has lines such as "#TS:1700000000".
-    // hiredis would reject both.
-    while (Unparsed().starts_with('\n') || Unparsed().starts_with('#')) {
-      const size_t line_end = Unparsed().find('\n');
-      if (line_end == std::string_view::npos) return false;
-      reader_->pos += line_end + 1;
-    }
-    if (Unparsed().empty()) return false;
-  }
-
-  void* parsed = nullptr;
-  if (redisReaderGetReply(reader_.get(), &parsed) != REDIS_OK) return NotACommand(reader_->errstr);
-  within_command_ = parsed == nullptr;
-  if (within_command_) {
-    // Reject an overlong length line here, because hiredis would keep buffering it forever.
-    const std::string_view line = Unparsed().substr(0, Unparsed().find('\n'));
-    if (line.size() >= kLengthLineBytesMax) return NotACommand("a length has too many digits");
-    return false;
-  }
-
-  const std::unique_ptr<redisReply, void (*)(void*)> array(static_cast<redisReply*>(parsed),
-                                                           freeReplyObject);
-  if (array->type != REDIS_REPLY_ARRAY || array->elements == 0) {
-    return NotACommand("expected an array of arguments");
-  }
-  args->clear();
-  for (const redisReply* arg : std::span(array->element, array->elements)) {
-    if (arg->type != REDIS_REPLY_STRING) return NotACommand("an argument is not a string");
-    args->emplace_back(arg->str, arg->len);
-  }
-  bytes_ = fed_bytes_ - Unparsed().size();
-  return true;
-}
-
-std::vector<std::vector<std::string>> DecodeCommands(std::string_view bytes) {
-  CommandReader reader;
-  reader.Feed(bytes);
-  std::vector<std::vector<std::string>> commands;
-  for (std::vector<std::string> args; reader.Next(&args).value();) commands.push_back(args);
-  return commands;
-}
-
-// --- Translating and replaying ---
-
-namespace {
-
-// Removes the options of XADD and XTRIM that the source has already applied. Returns false if the
-// entry is a duplicate.
-// - LIMIT is removed. The source rewrites an approximate trim as "MAXLEN = 7 LIMIT 100", which only
-//   a replica accepts. The length already accounts for the limit.
-// - IDMP reveals duplicates: the source replaces the id "*" unless the entry is one.
-// - KEEPREF is removed, because it is the default.
-bool DropStreamOptions(Command* command) {
-  Command& args = *command;
-  bool idempotent = false;
-  for (size_t i = 2; i < args.size();) {
-    const std::string& option = args[i];
-    size_t dropped = 0;
-    if (EqualsLower(option, "keepref")) {
-      dropped = 1;
-    } else if (EqualsLower(option, "limit")) {
-      dropped = 2;
-    } else if (EqualsLower(option, "idmp") || EqualsLower(option, "idmpauto")) {
-      i += EqualsLower(option, "idmp") ? 3 : 2;
-      idempotent = true;
-    } else if (EqualsLower(option, "maxlen") || EqualsLower(option, "minid")) {
-      i += i + 1 < args.size() && (args[i + 1] == "=" || args[i + 1] == "~") ? 3 : 2;
-    } else if (EqualsLower(option, "nomkstream") || EqualsLower(option, "delref") ||
-               EqualsLower(option, "acked")) {
-      ++i;
-    } else {
-      return !idempotent || option != "*";  // `option` is now the id of the new entry.
-    }
-    if (i + dropped > args.size()) break;
-    const auto at = args.begin() + static_cast<ptrdiff_t>(i);
-    args.erase(at, at + static_cast<ptrdiff_t>(dropped));
-  }
-  return true;
-}
-
-// Removes IFEQ and similar conditions from a SET, because Kiwi does not know all of them. That is
-// safe: the source replicates a SET only if its condition held.
-void DropSetCondition(Command* command) {
-  Command& args = *command;
-  for (size_t i = 3; i + 1 < args.size(); ++i) {
-    const std::string option = AsciiLower(args[i]);
-    if (option != "ifeq" && option != "ifne" && option != "ifdeq" && option != "ifdne") continue;
-    const auto at = args.begin() + static_cast<ptrdiff_t>(i);
-    args.erase(at, at + 2);
-    return;
-  }
-}
-
-// Converts hexadecimal scores, which servers before Valkey 9 accept and replicate, to decimal. In
-// ZADD and ZINCRBY, every second argument from the end is a score or an option.
-void MakeScoresDecimal(Command* command) {
-  for (size_t size = command->size(); size >= 4; size -= 2) {
-    std::string& text = (*command)[size - 2];
-    if (text.find_first_of("xX") == std::string::npos) continue;
-    char* end = nullptr;
-    const double score = std::strtod(text.c_str(), &end);
-    if (end != text.c_str() + text.size()) continue;
-    std::array<char, kMaxDoubleChars> digits;
-    text.assign(digits.data(), FormatDouble(digits.data(), score));
-  }
-}
-
-// Replaces the LREM count INT64_MIN, which only servers before Redis 7.0 accept, by an equivalent
-// valid count.
-void ClampRemoveCount(Command* command) {
-  if ((*command)[2] == std::to_string(INT64_MIN)) (*command)[2] = std::to_string(-INT64_MAX);
-}
 
 // Splits a replicated DEL, UNLINK, MSET or MSETNX into one command for each slot. Returns others
 // unchanged.
@@ -209,25 +63,8 @@ void NoteChangedKeys(uint64_t db, commands::Args args, ChangedKeys* changed) {
 
 }  // namespace
 
-bool TranslateCommand(Command* command) {
-  Command& args = *command;
-  if (EqualsLower(args[0], "xadd") || EqualsLower(args[0], "xtrim")) {
-    return DropStreamOptions(command);
-  }
-  if (EqualsLower(args[0], "set")) {
-    DropSetCondition(command);
-  } else if (EqualsLower(args[0], "zadd") || EqualsLower(args[0], "zincrby")) {
-    MakeScoresDecimal(command);
-  } else if (EqualsLower(args[0], "lrem") && args.size() == 4) {
-    ClampRemoveCount(command);
-  } else if (args.size() > 3 && AsciiLower(args[0]).starts_with("restore")) {
-    ConvertDocumentPayload(&args[3]);
-  }
-  return !EqualsLower(args[0], "ping");
-}
-
 Status Replayer::Add(Command command) {
-  if (!TranslateCommand(&command)) return {};
+  if (!backup::TranslateCommand(&command)) return {};
   if (EqualsLower(command[0], "function")) {
     ++commands_;
     return on_function_(command);
@@ -276,7 +113,7 @@ void Replayer::NoteSlot(const Command& command) {
 // All commands are sent to database 0, because a sharded cluster has no other database.
 Status Replayer::SendApart(const Pipeline::Request& request) {
   KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(request.db));
-  for (Command& command : DecodeCommands(request.bytes)) {
+  for (Command& command : backup::DecodeCommands(request.bytes)) {
     if (FramesCommands(command[0])) continue;
     if (ChangesWholeDatabases(command[0]) || EqualsLower(command[0], "script")) {
       KIWI_RETURN_IF_ERROR(pipeline_->TellEachPart(command));

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "backup/redis_commands.h"
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/split_args.h"
@@ -28,7 +29,7 @@ constexpr int kSilenceMs = 60'000;  // A master pings every ten seconds.
 constexpr int kKiwiSilenceMs = 3'600'000;
 constexpr int kPollMs = 200;
 constexpr size_t kMarkBytes = 40;
-constexpr size_t kReadBytes = size_t{256} << 10;
+constexpr size_t kFeedReadBytes = size_t{256} << 10;
 
 Status Refused(const std::string& what, const std::string& why) {
   return {StatusCode::kInvalidArgument, "the source refused " + what + ": " + why};
@@ -87,7 +88,7 @@ class ReplicationStream {
   bool file_ended_ = false;
   std::string replication_id_;
   uint64_t begin_ = 0;  // Replication offset of the first byte of commands_.
-  CommandReader commands_;
+  backup::CommandReader commands_;
 };
 
 Status ReplicationStream::Connect() {
@@ -199,7 +200,7 @@ Result<bool> ReplicationStream::NextCommand(Command* args) {
   while (true) {
     KIWI_ASSIGN_OR_RETURN(const bool complete, commands_.Next(args));
     if (complete) return true;
-    std::string bytes(kReadBytes, '\0');
+    std::string bytes(kFeedReadBytes, '\0');
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n,
                           client_->ReadSome(bytes.data(), bytes.size()));
     if (!n) return false;

@@ -74,11 +74,11 @@ class DirtyKeys {
 
   // Reads the messages of all writes that the server has answered. The reply to PING follows them.
   void ReadAll() {
-    constexpr int kSilenceMs = 10'000;
+    constexpr int kTrackingSilenceMs = 10'000;
     if (client_ == nullptr) return;
     ponged_ = false;
     bool alive = client_->Write("*1\r\n$4\r\nPING\r\n").ok();
-    while (alive && !ponged_) alive = ReadOnce(kSilenceMs);
+    while (alive && !ponged_) alive = ReadOnce(kTrackingSilenceMs);
     if (!alive) Disconnect();
   }
 

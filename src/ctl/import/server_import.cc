@@ -14,11 +14,11 @@
 #include <optional>
 #include <set>
 #include <string>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/runtime/runtime.h"
 #include "ctl/import/comparison.h"
 #include "ctl/import/feed.h"
 #include "ctl/import/fence.h"
@@ -107,7 +107,7 @@ Status CutoverWatch::Run(bool wait, const std::atomic<bool>& stop) {
       remind_ns = now_ns + kRemindNs;
       PrintNote("waiting for the clients to move: " + remaining);
     }
-    std::this_thread::sleep_for(kLookPeriod);
+    runtime::Pause(kLookPeriod);
   }
 }
 
@@ -714,7 +714,7 @@ Status ServerImport::Pause() {
   constexpr int kRoundsMax = 20;
   for (int round = 0; SourceIsKiwi() && round < kRoundsMax; ++round) {
     const uint64_t before = Changes();
-    std::this_thread::sleep_for(std::chrono::milliseconds(250));
+    runtime::Pause(250ms);
     KIWI_RETURN_IF_ERROR(CatchUpFully());
     if (Changes() == before) break;
   }
@@ -727,7 +727,7 @@ Status ServerImport::Pause() {
 Status ServerImport::ObserveQuiet() {
   KIWI_RETURN_IF_ERROR(CatchUpFully());
   final_changes_ = Changes();
-  std::this_thread::sleep_for(std::chrono::seconds(1));
+  runtime::Pause(1s);
   return CheckNoWrites();
 }
 

@@ -7,16 +7,15 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <chrono>
 #include <map>
 #include <optional>
 #include <sstream>
-#include <thread>
 #include <utility>
 
 #include "base/numbers.h"
 #include "base/process.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "ctl/import/pipeline.h"
 #include "ctl/output.h"
 #include "ctl/shards/topology.h"
@@ -177,7 +176,7 @@ Result<Replies> SourceServer::AskWithRetries(uint64_t db, const std::vector<Comm
     Status refusal(StatusCode::kUnavailable, "the source does not serve: " + refused->text);
     if (attempt == attempts) return refusal;
     KIWI_RETURN_IF_ERROR(on_refusal(refusal));
-    std::this_thread::sleep_for(std::chrono::milliseconds(200));
+    runtime::Pause(200ms);
   }
 }
 

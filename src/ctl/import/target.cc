@@ -3,14 +3,14 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <iterator>
 #include <nlohmann/json.hpp>
 #include <sstream>
-#include <thread>
 #include <utility>
 
+#include "backup/redis_commands.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/documents.h"
@@ -33,7 +33,7 @@ constexpr int64_t kNodeReplyMs = 10'000;
 std::string CommandNames(const Pipeline::Request& request) {
   constexpr size_t kShownBytes = 200;
   std::string text;
-  for (const Command& command : DecodeCommands(request.bytes)) {
+  for (const Command& command : backup::DecodeCommands(request.bytes)) {
     text += (text.empty() ? "" : ", ") + QuoteArg(command[0]);
     if (command.size() > 1) text += " " + QuoteArg(command[1].substr(0, kShownBytes));
   }
@@ -186,12 +186,11 @@ Result<std::string> ImportTarget::ReadLatestImport(Queryable* shard, std::string
   *id = latest["id"].text;
   if (latest["state"].text != "running") return latest["state"].text;
   // The connection of an import that has just been killed stays while its commands are applied.
-  constexpr int kAttempts = 20;
-  for (int attempt = 0; attempt < kAttempts; ++attempt) {
+  const runtime::Deadline deadline = runtime::System().After(2s);
+  do {
     KIWI_ASSIGN_OR_RETURN(const bool connected, ListsOtherImport(shard));
     if (!connected) return latest["state"].text;
-    std::this_thread::sleep_for(std::chrono::milliseconds(100));
-  }
+  } while (deadline.Pause(100ms));
   return Status(StatusCode::kBusy,
                 "another import into this cluster is running; end it first. If its machine is "
                 "gone, close its connection with CLIENT KILL");
@@ -305,7 +304,7 @@ Status ImportTarget::Replace(rdb::FileEntry entry) {
 }
 
 Status ImportTarget::Store(rdb::FileEntry entry, bool counts) {
-  if (auto converted = ConvertDocument(entry.value)) entry.value = std::move(*converted);
+  if (auto converted = backup::ConvertDocument(entry.value)) entry.value = std::move(*converted);
   if (entry.value.size() > kWholeValueBytesMax) return StoreInPieces(std::move(entry), counts);
   Pipeline::Request request = RestoreRequest(entry, rdb::SealPayload(std::move(entry.value)));
   request.is_key = counts;
@@ -381,7 +380,7 @@ Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::strin
     return {};
   }
   return report_->Refuse(request.is_key
-                             ? KeyName(request.db, DecodeCommands(request.bytes).front()[1])
+                             ? KeyName(request.db, backup::DecodeCommands(request.bytes).front()[1])
                              : CommandNames(request),
                          error);
 }

@@ -179,15 +179,9 @@ Status SendIntroduction(identity::Nodes& nodes, const RunningMembers& members) {
     request.nodes.push_back({node.membership.shard, node.membership.generation, node.self});
   }
   const std::vector<Address> addresses = AnnouncedBy(members);
-  const std::vector<Result<std::string>> replies = nodes.CallEach(addresses, request);
-  for (size_t i = 0; i < replies.size(); ++i) {
-    const std::string at = addresses[i].ToString();
-    if (replies[i].status().code() == StatusCode::kSerialization) {
-      return {StatusCode::kFailedPrecondition,
-              at + " runs an older version; upgrade it, or run kiwi-ctl address ID RAFT-HOST:PORT"};
-    }
-    KIWI_RETURN_IF_ERROR(replies[i].status().WithContext(at));
-  }
+  const auto replies = nodes.AskEach(addresses, identity::kIntroduce, request);
+  for (size_t i = 0; i < replies.size(); ++i)
+    KIWI_RETURN_IF_ERROR(replies[i].status().WithContext(addresses[i].ToString()));
   return {};
 }
 

@@ -1,14 +1,13 @@
 #include "ctl/recovery/raft_access.h"
 
 #include <algorithm>
-#include <chrono>
 #include <cstdlib>
 #include <iterator>
 #include <sstream>
-#include <thread>
 #include <utility>
 
 #include "base/process.h"
+#include "base/runtime/runtime.h"
 #include "cluster/membership/remote_nodes.h"
 #include "config/file.h"
 #include "net/tls/store.h"
@@ -22,22 +21,22 @@ class ClientPortNode final : public identity::Nodes {
  public:
   explicit ClientPortNode(const ClusterClientOptions* options) : options_(*options) {}
 
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const identity::Request& request) override {
-    std::vector<Result<std::string>> replies;
-    replies.reserve(addresses.size());
-    for (const Address& address : addresses) replies.push_back(Send(address, request));
-    return replies;
+  void Send(const Address& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override {
+    done(Exchange(to, method, request));
   }
 
  private:
-  Result<std::string> Send(const Address& to, const identity::Request& request) const {
+  Result<std::string> Exchange(const Address& to, const rpc::Spec& method,
+                               const std::string& request) const {
     KIWI_ASSIGN_OR_RETURN(const auto client,
-                          Client::Connect(to, options_.connect, options_.timeout_ms));
+                          ctl::Client::Connect(to, options_.connect, options_.timeout_ms));
     client->SetTimeout(kSlowReplyMs);
-    KIWI_ASSIGN_OR_RETURN(Value reply, client->Command({"RAFT.CALL", Encode(request)}));
-    if (reply.error) return Status(StatusCode::kInvalidArgument, reply.text);
-    return std::move(reply.text);
+    Result<Value> reply = client->Command({"RAFT.CALL", std::string(method.name), request});
+    if (!reply.ok())
+      return Status(StatusCode::kUnknownOutcome, std::string(reply.status().message()));
+    if (reply->error) return Status(StatusCode::kInvalidArgument, reply->text);
+    return std::move(reply->text);
   }
 
   const ClusterClientOptions& options_;
@@ -56,6 +55,7 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
     }
     std::istringstream words(text);
     transport.secrets.assign(std::istream_iterator<std::string>(words), {});
+    has_secret_ = !transport.secrets.empty();
     if (!options.tls.cert.empty() && !options.plain) {
       tls::ContextOptions context = ContextOptionsOf(options.tls);
       context.server = context.client;
@@ -65,9 +65,16 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
     return transport_->Start();
   }
 
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const identity::Request& request) override {
-    return membership::RemoteNodes(&transport_->calls()).CallEach(addresses, request);
+  void Send(const Address& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override {
+    const auto explain = [this, done = std::move(done)](Result<std::string> reply) {
+      // A failed handshake has the code kConfig.
+      if (has_secret_ || reply.status().code() != StatusCode::kConfig)
+        return done(std::move(reply));
+      done(Status(StatusCode::kConfig, std::string(reply.status().message()) +
+                                           "; if the node has a raft.secret, pass --secret-file"));
+    };
+    membership::RemoteNodes(&transport_->calls()).Send(to, method, std::move(request), explain);
   }
 
  private:
@@ -77,6 +84,7 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
   void OnService(raft::NodeId, raft::ServiceKind, std::string&&) override {}
   void OnServiceDown(raft::NodeId, raft::ServiceEnd) override {}
 
+  bool has_secret_ = false;
   tls::Store tls_;
   std::unique_ptr<raft::Transport> transport_;
 };
@@ -118,12 +126,10 @@ Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options) {
 }
 
 Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt) {
-  const int64_t deadline_ns = SystemClock().MonotonicNs() + timeout_ms * 1'000'000;
-  for (int64_t pause_ms = 20;; pause_ms = std::min<int64_t>(pause_ms + 20, 500)) {
-    const Status status = attempt();
-    if (status.code() != StatusCode::kBusy || SystemClock().MonotonicNs() >= deadline_ns)
-      return status;
-    std::this_thread::sleep_for(std::chrono::milliseconds(pause_ms));
+  const runtime::Deadline deadline = runtime::System().After(timeout_ms * 1ms);
+  for (runtime::Backoff backoff(20ms, 200ms);;) {
+    Status status = attempt();
+    if (status.code() != StatusCode::kBusy || !deadline.Pause(backoff.Next())) return status;
   }
 }
 

@@ -126,12 +126,12 @@ using shards::SlotSet;
 
 // Saves the node's applied state as a backup.
 Status Download(identity::Nodes& nodes, const Address& node, const std::string& path) {
-  KIWI_RETURN_IF_ERROR(nodes.Call(node, identity::StageOwn{}).status());
+  KIWI_RETURN_IF_ERROR(nodes.Ask(node, identity::kStageOwn).status());
   storage::NewFile file(path, storage::NewFile::IfExists::kReplace);
   KIWI_RETURN_IF_ERROR(file.Create());
   ProgressBar bar;
   for (uint64_t offset = 0;;) {
-    KIWI_ASSIGN_OR_RETURN(const std::string piece, nodes.Call(node, identity::ReadStaged{offset}));
+    KIWI_ASSIGN_OR_RETURN(const std::string piece, nodes.Ask(node, identity::kReadStaged, offset));
     if (piece.empty()) return file.Commit();
     KIWI_RETURN_IF_ERROR(file.Append(piece));
     bar.Show(fmt::format("{} read from {}", DescribeSize(static_cast<int64_t>(offset)),
@@ -149,7 +149,7 @@ Result<std::string> Upload(identity::Nodes& nodes, const Address& node,
     std::string piece(identity::kStagedPieceBytes, '\0');
     KIWI_ASSIGN_OR_RETURN(const size_t size, file.Read(offset, piece.size(), piece.data()));
     piece.resize(size);
-    Result<std::string> name = nodes.Call(node, identity::WriteStaged{offset, std::move(piece)});
+    Result<std::string> name = nodes.Ask(node, identity::kWriteStaged, {offset, std::move(piece)});
     if (!name.ok()) return name.status().WithContext(node.ToString() + " did not accept the data");
     if (size == 0) return name;
     offset += size;
@@ -399,7 +399,7 @@ std::string DescribeMoment(int64_t unix_ms) {
 // Describes the time until which a node is known to have all writes. Returns an empty string if the
 // node does not tell.
 std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
-  const Result<identity::JobStatus> status = identity::AskForJob(nodes, node);
+  const Result<identity::JobStatus> status = nodes.Ask(node, identity::kReadJob);
   if (!status.ok() || status->applied_unix_ms == 0) return {};
   return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
 }
@@ -556,6 +556,9 @@ class Recovery {
     KIWI_RETURN_IF_ERROR(AskConsent());
     return CarryOut(parts);
   }
+
+  // Returns true once Run may have changed the cluster.
+  bool begun() const { return begun_; }
 
  private:
   int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
@@ -957,11 +960,12 @@ class Recovery {
     AddLine("loses",
             "the writes that it takes from now on, if its disks are an older or a second copy");
     KIWI_RETURN_IF_ERROR(AskConsent());
+    begun_ = true;
     // If the shards have moved, they would otherwise serve without ever finding each other.
     IntroduceNodes(nodes_, cluster_);
     for (const identity::Surveyed& node : group.nodes) {
       if (node.view && node.view->leader == node.view->self.id)
-        KIWI_RETURN_IF_ERROR(nodes_.Call(node.address, identity::Waive{}).status());
+        KIWI_RETURN_IF_ERROR(nodes_.Ask(node.address, identity::kWaive).status());
     }
     identity::JobPart part = {.fence = {.successor = group.known}};
     part.fence.successor.generation = group.Generation();
@@ -1038,17 +1042,16 @@ class Recovery {
       std::ranges::copy(part.plan.initial_members, std::back_inserter(members));
     }
     identity::Job job = MakeJob(parts, 0);
-    JobDriver driver(&nodes_, std::move(members));
-    KIWI_RETURN_IF_ERROR(driver.Commit(job, 0));
+    begun_ = true;
+    KIWI_RETURN_IF_ERROR(CommitJob(nodes_, members, job, 0));
     std::vector<bool> restaged(parts.size());
     client::ConnectOptions other_login = access_options_.cluster.connect;
     other_login.user.clear();
     other_login.password = password_;
-    const auto on_obstacle = [&](const Obstacle& seen) -> Status {
+    const auto on_obstacle = [&](const Obstacle& obstacle) -> Status {
       // On its client port, a node needs the old password until it restarts, and then the new one.
-      if (seen.silent && !password_.empty())
+      if (obstacle.silent && !password_.empty())
         std::swap(access_options_.cluster.connect, other_login);
-      const Obstacle obstacle = driver.Drive(job).value_or(seen);
       if (!obstacle.blocked) return {};
       ShardPlan& part = parts[obstacle.part];
       if (part.request.source != Source::kFile || restaged[obstacle.part])
@@ -1058,7 +1061,7 @@ class Recovery {
       const Status staged = RetryWhileBusy(timeout_ms(), [&] { return Restage(part); });
       KIWI_RETURN_IF_ERROR(staged.WithContext("the recovery did not finish; run it again"));
       job = MakeJob(parts, job.revision + 1);
-      return driver.Commit(job, obstacle.part);
+      return CommitJob(nodes_, members, job, obstacle.part);
     };
     KIWI_RETURN_IF_ERROR(WatchJob(nodes_, job, {timeout_ms(), on_obstacle}));
     PrintRecovered(job, cluster_.sharded());
@@ -1078,6 +1081,7 @@ class Recovery {
   shards::SlotSet planned_;               // The slots that the plan covers.
   ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
   std::string facts_;                     // The input of the plan's hash.
+  bool begun_ = false;
 };
 
 // The result of looking for a stored job.
@@ -1162,9 +1166,12 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     }
   }
   KIWI_ASSIGN_OR_RETURN(Sources sources, Sources::Read(options));
-  return Recovery(&access_options, &options, std::move(access), std::move(sources),
-                  std::move(password), std::move(resumed.unfinished))
-      .Run();
+  Recovery recovery(&access_options, &options, std::move(access), std::move(sources),
+                    std::move(password), std::move(resumed.unfinished));
+  Status status = recovery.Run();
+  // A lost reply to a call that changes nothing leaves nothing in doubt.
+  if (status.code() != StatusCode::kUnknownOutcome || recovery.begun()) return status;
+  return {StatusCode::kNetwork, std::string(status.message())};
 }
 
 }  // namespace kiwi::ctl

@@ -6,13 +6,12 @@
 #include <chrono>
 #include <set>
 #include <string>
-#include <thread>
 #include <tuple>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
-#include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "cluster/recovery/plan.h"
 #include "cluster/recovery/survey.h"
 #include "ctl/progress.h"
@@ -27,10 +26,8 @@ constexpr std::chrono::milliseconds kWatchPause{50};
 std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
                                           std::span<const Address> addresses) {
   std::vector<identity::JobStatus> all;
-  for (const Result<std::string>& reply : nodes.CallEach(addresses, identity::ReadJob{})) {
-    all.push_back(
-        Decode<identity::JobStatus>(reply.ok() ? *reply : "").value_or(identity::JobStatus()));
-  }
+  for (const Result<identity::JobStatus>& reply : nodes.AskEach(addresses, identity::kReadJob))
+    all.push_back(reply.ok() ? *reply : identity::JobStatus());
   return all;
 }
 
@@ -124,46 +121,20 @@ class JobWatcher {
 
 }  // namespace
 
-JobDriver::JobDriver(identity::Nodes* nodes, std::vector<identity::Surveyed> members)
-    : nodes_(*nodes), members_(std::move(members)) {
-  for (const identity::Surveyed& node : members_) {
-    const StatusCode code = nodes_.Call(node.address, identity::ReadJob{}).status().code();
-    drives_ = drives_ || code == StatusCode::kSerialization || code == StatusCode::kInvalidArgument;
-  }
-}
-
-Status JobDriver::Commit(identity::Job job, size_t index) {
-  records_.resize(job.parts.size());
-  if (drives_) return {};
+Status CommitJob(identity::Nodes& nodes, std::span<const identity::Surveyed> members,
+                 identity::Job job, size_t index) {
   const Address runner = job.parts[index].nodes.front();
   // The nodes know each other by the addresses that they announce.
   for (identity::JobPart& part : job.parts) {
     for (Address& address : part.nodes) {
-      const auto node = std::ranges::find(members_, address, &identity::Surveyed::address);
+      const auto node = std::ranges::find(members, address, &identity::Surveyed::address);
       address = identity::AddressOf(node->view->self);
     }
   }
-  const Status stored = nodes_.Call(runner, identity::StoreJob{Encode(job)}).status();
+  const Status stored = nodes.Ask(runner, identity::kStoreJob, job).status();
   if (stored.ok()) return {};
-  return {stored.code() == StatusCode::kNetwork ? StatusCode::kUnknownOutcome : stored.code(),
-          fmt::format("{} has not confirmed the job ({}); run the command again", runner.ToString(),
-                      stored.message())};
-}
-
-std::optional<Obstacle> JobDriver::Drive(const identity::Job& job) {
-  for (size_t index = 0; drives_ && index < job.parts.size(); ++index) {
-    std::optional<identity::JoinToken>& record = records_[index];
-    const auto prepare = [&](identity::RecoveryPlan& plan) {
-      Status prepared = recovery::PrepareRecord(nodes_, job, index, plan);
-      if (prepared.ok()) record = plan.record;
-      return prepared;
-    };
-    const Status status = identity::AdvancePart(
-        nodes_, job, index, record ? &*record : nullptr, [] { return EntropySeed(); }, prepare);
-    if (status.code() == StatusCode::kFailedPrecondition)
-      return Obstacle{index, std::string(status.message()), /*blocked=*/true};
-  }
-  return std::nullopt;
+  return {stored.code(), fmt::format("{} has not confirmed the job ({}); run the command again",
+                                     runner.ToString(), stored.message())};
 }
 
 std::optional<identity::Job> FindJob(identity::Nodes& nodes,
@@ -213,7 +184,7 @@ Status WatchJob(identity::Nodes& nodes, const identity::Job& job, const WatchOpt
                           "can, and the same command watches it again",
                           job.title, obstacle->text)};
     }
-    std::this_thread::sleep_for(kWatchPause);
+    runtime::Pause(kWatchPause);
   }
   return {};
 }

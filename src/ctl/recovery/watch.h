@@ -7,7 +7,6 @@
 #include <optional>
 #include <span>
 #include <string>
-#include <vector>
 
 #include "base/status.h"
 #include "raft/identity/job.h"
@@ -29,25 +28,11 @@ struct Obstacle {
   bool silent = false;   // The text names a node that does not answer.
 };
 
-// Hands a job to the nodes. Nodes of version 0.9 cannot store one, so if there is such a node, this
-// class takes the place of all runners. Not thread-safe.
-class JobDriver {
- public:
-  // `members` are the nodes of all parts, as surveyed. `nodes` must outlive the object.
-  JobDriver(identity::Nodes* nodes, std::vector<identity::Surveyed> members);
-
-  // Stores the job on the runner of the part at `index`. That is the first part for a new job, and
-  // the changed part for a revision. Returns kUnknownOutcome if the job may have been stored.
-  Status Commit(identity::Job job, size_t index);
-  // Advances all parts, unless the nodes do that. Returns an obstacle if a part is blocked.
-  std::optional<Obstacle> Drive(const identity::Job& job);
-
- private:
-  identity::Nodes& nodes_;
-  const std::vector<identity::Surveyed> members_;
-  bool drives_ = false;
-  std::vector<std::optional<identity::JoinToken>> records_;  // For each part, if drives_.
-};
+// Stores the job on the runner of the part at `index`. That is the first part for a new job, and
+// the changed part for a revision. `members` are the nodes of all parts, as surveyed. Returns
+// kUnknownOutcome if the job may have been stored.
+Status CommitJob(identity::Nodes& nodes, std::span<const identity::Surveyed> members,
+                 identity::Job job, size_t index);
 
 struct WatchOptions {
   // How long the job may show no progress. A node does not answer while it loads its data, so the

@@ -3,12 +3,10 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
 #include <cstdint>
 #include <nlohmann/json.hpp>
 #include <set>
 #include <string>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -21,8 +19,8 @@ namespace kiwi::ctl {
 
 namespace {
 
-constexpr int64_t kPollMinMs = 20;
-constexpr int64_t kPollMaxMs = 500;
+constexpr auto kPollMin = 20ms;
+constexpr auto kPollMax = 500ms;
 
 }  // namespace
 
@@ -61,7 +59,7 @@ Result<shards::ShardId> DirectoryClient::AddShard(std::vector<std::string> nodes
 
 Result<Topology> DirectoryClient::Await(FunctionRef<bool(const Topology&)> reached) {
   int64_t all_up_ns = clock_->MonotonicNs();
-  for (int64_t pause_ms = kPollMinMs;; pause_ms = std::min(pause_ms * 3 / 2, kPollMaxMs)) {
+  for (runtime::Backoff backoff(kPollMin, kPollMax);;) {
     KIWI_ASSIGN_OR_RETURN(Topology topology, Read());
     if (reached(topology)) return topology;
     const auto down = std::ranges::find(topology.shards, false, &Shard::ok);
@@ -70,7 +68,7 @@ Result<Topology> DirectoryClient::Await(FunctionRef<bool(const Topology&)> reach
     } else if (clock_->MonotonicNs() - all_up_ns > options_.timeout_ms * 1'000'000) {
       return Status(StatusCode::kUnavailable, down->Label() + " is down; see kiwi-ctl status");
     }
-    KIWI_RETURN_IF_ERROR(Pause(pause_ms));
+    KIWI_RETURN_IF_ERROR(Pause(backoff.Next()));
   }
 }
 
@@ -86,7 +84,7 @@ Result<Value> DirectoryClient::Repeat(const ClusterClientOptions& cluster,
       if (reply.ok() || reply.status().code() == StatusCode::kInvalidArgument) return reply;
       return Status(StatusCode::kUnavailable, std::string(reply.status().message()));
     }
-    KIWI_RETURN_IF_ERROR(Pause(kPollMaxMs));
+    KIWI_RETURN_IF_ERROR(Pause(kPollMax));
   }
 }
 
@@ -99,9 +97,9 @@ void DirectoryClient::FollowFirstShard(const Topology& topology) {
   }
 }
 
-Status DirectoryClient::Pause(int64_t pause_ms) const {
+Status DirectoryClient::Pause(runtime::Duration pause) const {
   if (interrupted_ && interrupted_()) return {StatusCode::kAborted, "interrupted"};
-  std::this_thread::sleep_for(std::chrono::milliseconds(pause_ms));
+  runtime::Pause(pause);
   return {};
 }
 
@@ -412,18 +410,16 @@ Status CheckSettled(const Shard& shard) {
 // Waits until the archiver, if the shard has one, has stored all of its entries. They cannot be
 // fetched after the removal, and a restore to an earlier time needs them.
 Status AwaitArchived(DirectoryClient* directory, const Shard& shard) {
-  const int64_t deadline_ns =
-      directory->clock()->MonotonicNs() + directory->options().timeout_ms * 1'000'000;
+  const runtime::Deadline deadline = runtime::System().After(directory->options().timeout_ms * 1ms);
   KIWI_ASSIGN_OR_RETURN(Value status, directory->Send(shard, {"RAFT.STATUS"}));
   const int64_t goal = status["commit_index"].number();
   while (status["archived_index"].number() != 0 && status["archived_index"].number() < goal) {
-    if (directory->clock()->MonotonicNs() > deadline_ns) {
+    if (!deadline.Pause(kPollMin)) {
       return {StatusCode::kUnavailable,
               fmt::format("the archive lacks the last writes of {}: run kiwi-ctl archive, or, if "
                           "the archiver is gone for good, RAFT.ARCHIVE FORGET on the shard's nodes",
                           shard.Label())};
     }
-    std::this_thread::sleep_for(std::chrono::milliseconds(kPollMinMs));
     KIWI_ASSIGN_OR_RETURN(status, directory->Send(shard, {"RAFT.STATUS"}));
   }
   return {};

@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
 #include "ctl/cluster_client.h"
@@ -50,7 +51,7 @@ class DirectoryClient {
   Result<Value> Repeat(const ClusterClientOptions& cluster,
                        const std::vector<std::string>& command);
   void FollowFirstShard(const Topology& topology);
-  Status Pause(int64_t pause_ms) const;
+  Status Pause(runtime::Duration pause) const;
 
   ClusterClientOptions options_;  // Has the nodes of shard 1 once `located_` is set.
   bool located_ = false;

@@ -127,7 +127,7 @@ void HashTable::Append(FieldNode* node) {
   if (chunk == chunks_capacity_) ResizeChunks(std::max<size_t>(2 * chunk, 1));
   chunks_[chunk] = ResizeArray(count == 0 ? nullptr : chunks_[chunk], count, count + 1);
   NodeAt(size_) = node;
-  node_bytes_ += node->memory_bytes();
+  node_bytes_ += FootprintOf(node->memory_bytes());
   size_t indexed = size_++;
   if (index_ == nullptr) {
     if (size_ <= kScannedFieldsMax) return;
@@ -148,8 +148,8 @@ void HashTable::SetValue(size_t i, std::string_view value) {
   FieldNode*& place = NodeAt(i);
   FieldNode* old = place;
   place = FieldNode::New(old->field(), value, hash_seed_);
-  node_bytes_ += place->memory_bytes();
-  node_bytes_ -= old->memory_bytes();
+  node_bytes_ += FootprintOf(place->memory_bytes());
+  node_bytes_ -= FootprintOf(old->memory_bytes());
   old->Unref();
 }
 
@@ -170,7 +170,7 @@ void HashTable::RemoveAt(size_t i) {
       index_->Move(moved->Hash(hash_seed_), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
   }
   NodeAt(i) = moved;
-  node_bytes_ -= gone->memory_bytes();
+  node_bytes_ -= FootprintOf(gone->memory_bytes());
   gone->Unref();
   Chunk& chunk = chunks_[last / kPieceFields];
   chunk = ResizeArray(chunk, last % kPieceFields + 1, last % kPieceFields);

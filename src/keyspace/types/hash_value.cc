@@ -340,16 +340,23 @@ ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspa
   // Only a held cursor outlives the lock, so only that one needs its own copy of the expiry times.
   std::shared_ptr<const FieldExpiries> expiries(std::shared_ptr<void>(), object.field_expiries());
   if (expiring && hold != nullptr) expiries = std::make_shared<FieldExpiries>(*expiries);
-  const auto visit_range = [range, expiries](auto& fields, size_t position,
-                                             FunctionRef<void(const Element&)> visit) {
+  const auto element_at = [expiries](size_t position, HashField pair) {
+    const int64_t at_ms = expiries == nullptr ? kNoExpiry : expiries->Get(position);
+    return Element{.text = pair.field, .value = pair.value, .expire_at_ms = at_ms};
+  };
+  const auto visit_range = [range, element_at](auto& fields, size_t position,
+                                               FunctionRef<void(const Element&)> visit) {
     fields.ForEach([&](HashField pair) {
-      if (position >= range.begin && position < range.end) {
-        const int64_t at_ms = expiries == nullptr ? kNoExpiry : expiries->Get(position);
-        visit({.text = pair.field, .value = pair.value, .expire_at_ms = at_ms});
-      }
+      if (position >= range.begin && position < range.end) visit(element_at(position, pair));
       ++position;
     });
   };
+  if (hold == nullptr && range.end < size && TableOf(object) != nullptr) {
+    const auto read_some = [=](auto visit) {
+      for (size_t i = range.begin; i < range.end; ++i) visit(element_at(i, hash.At(i)));
+    };
+    return {size, read_some, /*is_held=*/false, expiring};
+  }
   if (hold == nullptr) {
     return {size, [=](auto visit) { visit_range(hash, 0, visit); }, /*is_held=*/false, expiring};
   }

@@ -9,7 +9,6 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "keyspace/blob.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/types/packed_reader.h"
 #include "keyspace/types/type.h"
 
@@ -211,8 +210,7 @@ uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
 
 // --- writing ---
 
-ZsetWriter::ZsetWriter(Db& db, std::string_view key)
-    : edit_(db, key), feature_level_(db.access().feature_level) {
+ZsetWriter::ZsetWriter(Db& db, std::string_view key) : edit_(db, key) {
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kZset, "another type");
 }
 
@@ -270,7 +268,7 @@ void ZsetWriter::Set(const Member& member, double score) {
   const PackedZset grown(block);
   std::vector<ScoredMember> items = grown.Items();
   // Redis converts before it adds the member, so packing must not cost it the sign of a zero.
-  if (feature_level_ >= kNegativeZeroLevel) items[grown.Find(member.name).rank].score = score;
+  items[grown.Find(member.name).rank].score = score;
   ConvertToTree(items);
 }
 

@@ -126,7 +126,6 @@ class ZsetWriter {
   void PutPacked(std::string_view block);
 
   Edit edit_;
-  const uint64_t feature_level_;
 };
 
 }  // namespace kiwi::keyspace

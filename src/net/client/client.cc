@@ -115,13 +115,14 @@ Result<std::unique_ptr<Client>> Client::Connect(const Address& address,
   client->SetTimeout(timeout_ms);
   if (options.tls != nullptr) {
     const std::string& name = options.server_name.empty() ? address.host : options.server_name;
-    KIWI_RETURN_IF_ERROR(client->StartTls(*options.tls, name));
+    KIWI_RETURN_IF_ERROR(client->StartTls(*options.tls, name, options.ca_advice));
   }
   KIWI_RETURN_IF_ERROR(client->LogIn(options));
   return client;
 }
 
-Status Client::StartTls(const tls::Context& context, const std::string& server_name) {
+Status Client::StartTls(const tls::Context& context, const std::string& server_name,
+                        const std::string& ca_advice) {
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<tls::Session> session,
                         tls::Session::Connect(context, fd(), server_name));
   const int64_t timeout_ms = timeout_ms_;
@@ -141,7 +142,11 @@ Status Client::StartTls(const tls::Context& context, const std::string& server_n
     if (progress.ok()) progress = session->Handshake();
   }
   SetTimeout(timeout_ms);
-  if (!progress.ok()) return progress.status().WithContext(address_.ToString());
+  if (!progress.ok()) {
+    const Status failed = progress.status().WithContext(address_.ToString());
+    const bool advises = !ca_advice.empty() && session->PeerHasUnknownCa();
+    return {failed.code(), std::string(failed.message()) + (advises ? "; " + ca_advice : "")};
+  }
   if (*progress != tls::Progress::kDone) return Broken("no reply to the TLS handshake");
   tls_ = std::move(session);
   // In TLS 1.3 the handshake completes before the server has checked our certificate. Send a PING

@@ -59,6 +59,8 @@ struct ConnectOptions {
   // If set, a connection that fails before the first reply probes whether the port disagrees with
   // `tls`, over a second connection. If it does, the error ends with this advice.
   std::string tls_advice = {};
+  // If set, ends the error for a server whose certificate no trusted CA has signed.
+  std::string ca_advice = {};
 };
 
 // Except for Connect, methods fail only with kNetwork, which means that the connection broke and it
@@ -103,7 +105,8 @@ class Client {
  private:
   Client(redisContext* context, Address address, std::string tls_advice);
 
-  Status StartTls(const tls::Context& context, const std::string& server_name);
+  Status StartTls(const tls::Context& context, const std::string& server_name,
+                  const std::string& ca_advice);
   // Sends `bytes` over a new connection, and returns the first byte of the answer, or nullopt if
   // none arrives in time.
   std::optional<char> Probe(std::string_view bytes, int64_t timeout_ms) const;

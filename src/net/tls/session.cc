@@ -130,6 +130,15 @@ Result<Progress> Session::Handshake() {
   return Progress::kDone;
 }
 
+bool Session::PeerHasUnknownCa() const {
+  const long verdict = SSL_get_verify_result(ssl_);
+  return verdict == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT ||
+         verdict == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
+         verdict == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE ||
+         verdict == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN ||
+         verdict == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT;
+}
+
 // --- input ---
 
 int Session::OnRead(BIO* bio, char* out, int size) {

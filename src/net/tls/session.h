@@ -73,6 +73,9 @@ class Session {
   // Sends close_notify if the socket has space for it. Never blocks.
   void Shutdown();
 
+  // Returns true if no trusted CA has signed the peer's certificate. Unlike the other methods, this
+  // one may be called after a failed handshake.
+  bool PeerHasUnknownCa() const;
   // Returns true if the peer has presented a certificate for `host`, a name or an address. A name
   // with a leading dot matches all its subdomains.
   bool PeerIs(const std::string& host) const;

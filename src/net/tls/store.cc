@@ -137,7 +137,7 @@ config::Rows StoreRows(StoreOptions& o) {
            kRedis | kMutable,
            "Log a client in as the user that its certificate names: by its common name, or by the "
            "first URI among its alternative names that is an enabled user."),
-      Bool("tls.tls-cluster", &o.policy.migrate, kFromField, kRedis | kMutable | kBasic,
+      Bool("tls.tls-cluster", &o.policy.migrate, kFromField, kRedis | kMutable,
            "Use TLS between the nodes of the cluster, and for MIGRATE."),
       Bool("tls.tls-replication", &o.replication, "no", kRedis | kMutable,
            "Use TLS between the nodes of the cluster. Redis servers that replicate from this node "
@@ -168,7 +168,7 @@ config::Rows StoreRows(StoreOptions& o) {
       Int("tls.tls-session-cache-timeout", &o.context.session_cache_timeout_s, kFromField, 0,
           kIntMax, kRedis | kMutable, "Seconds for which a session can be resumed."),
       Int("tls.handshake-timeout-ms", &o.policy.handshake_timeout_ms, kFromField, 100, 600000,
-          kMutable,
+          kMutable | kTestOnly,
           "Close a client that has not finished its handshake after this many milliseconds."),
   };
 }

@@ -165,10 +165,13 @@ void Core::ResetForTerm(Term term) {
   uncommitted_bytes_ = 0;
   AbortTransfer();
   lease_void_ = false;
+  hold_end_ = drain_end_ = 0;
+  held_commit_ = {};
   DropReads();
 }
 
 void Core::BecomeFollower(Term term, NodeId leader) {
+  if (role_ == Role::kLeader) leader_compacted_ = log_.FirstIndex() - 1;
   ResetForTerm(term);
   role_ = Role::kFollower;
   leader_ = leader;
@@ -193,6 +196,7 @@ void Core::BecomeLeader() {
   RestartElectionTimer();
   RebuildProgress();
   own_from_ = log_.LastIndex() + 1;
+  earlier_quorum_.fill(own_from_);
   AppendOwn(EntryType::kNormal, options_.term_entry());
   AckOwnLog();
   // Send heartbeats at once, because the lease starts only when a quorum has responded.
@@ -237,6 +241,8 @@ void Core::Tick(uint64_t count) {
     election_elapsed_ = 0;
     timeout_base_ = std::min(2 * timeout_base_, options_.election_ticks);
     DrawElectionTimeout();
+    // A voter forgets a silent leader by campaigning.
+    if (leader_ != kNoNode && !IsVoter(conf_, id())) BecomeFollower(term_, kNoNode);
     Hup(options_.pre_vote ? ElectionKind::kPreVote : ElectionKind::kVote);
   }
 }
@@ -250,7 +256,8 @@ void Core::PassTimers(int ticks) {
 }
 
 void Core::TickLeader() {
-  if (transferee_ != kNoNode && ++transfer_elapsed_ >= options_.election_ticks) AbortTransfer();
+  TickHolds();
+  if (Transferring() && ++transfer_elapsed_ >= options_.election_ticks) AbortTransfer();
   if (++election_elapsed_ >= options_.election_ticks) {
     election_elapsed_ = 0;
     if (options_.check_quorum && !KIWI_MUTANT(kNoCheckQuorum) && !QuorumRecentlyActive()) {
@@ -281,7 +288,10 @@ bool Core::QuorumRecentlyActive() {
                         const bool alive = pr != nullptr && (node == id() || pr->recently_active);
                         return alive ? Vote::kGranted : Vote::kRejected;
                       }) == VoteResult::kWon;
-  for (Progress& pr : progress_) pr.active_before = std::exchange(pr.recently_active, false);
+  for (Progress& pr : progress_) {
+    pr.active_before = std::exchange(pr.recently_active, false);
+    pr.silent_checks = pr.active_before || pr.id == id() ? 0 : pr.silent_checks + 1;
+  }
   return active;
 }
 
@@ -322,10 +332,11 @@ Progress* Core::FindProgress(NodeId id) {
 void Core::ReportUnreachable(NodeId id) {
   if (role_ == Role::kFollower && id == leader_) return HurryElection();
   Progress* pr = FindProgress(id);
+  if (role_ != Role::kLeader || pr == nullptr) return;
+  pr->unreachable = true;
+  if (KIWI_MUTANT(kHoldEndsWithLink)) pr->hold_end = 0;
   // Appends in flight are probably lost, so probe for the end of the follower's log.
-  if (role_ == Role::kLeader && pr != nullptr && pr->state == ProgressState::kReplicate) {
-    pr->BecomeProbe();
-  }
+  if (pr->state == ProgressState::kReplicate) pr->BecomeProbe();
 }
 
 void Core::ReportSnapshot(NodeId id, bool success) {

@@ -15,12 +15,14 @@
 //   core.cc          creation, roles, time           election.cc     pre-vote, vote, transfer
 //   step.cc          incoming messages               replication.cc  appends, commit, snapshots
 //   read_index.cc    reads and the lease             membership.cc   configuration changes
+//   read_lease.cc    leases that let followers read locally
 //   ready.cc         work for the host, persistence, application
 //   recovery.cc      a node that may have lost acknowledged entries, its term or its vote
 //   divergence.cc    committed entries that the leader does not have
 //   state_trust.cc   a state machine that the host has found to be wrong
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -47,6 +49,9 @@ namespace kiwi::raft {
 // For that reason the value is not configurable, and later builds must not lower it. It equals the
 // default election timeout minus the default clock drift.
 inline constexpr uint64_t kPromiseMsMax = 450;
+
+// Upper limit, in real time, on a follower's read lease (read_lease.cc).
+inline constexpr uint64_t kReadLeaseMsMax = 100;
 
 // All nodes of a cluster must agree on check_quorum. The other options may differ.
 struct CoreOptions {
@@ -92,6 +97,10 @@ struct CoreOptions {
   int election_ticks_end() const {
     return election_ticks_max != 0 ? election_ticks_max : 2 * election_ticks;
   }
+  // Returns the minimum real duration of a tick, allowing for a fast clock.
+  uint64_t shortest_tick_us() const {
+    return static_cast<uint64_t>(tick_ms * 10 * (100 - clock_drift_percent));
+  }
 };
 
 // Whether the host believes that the data in its state machine are correct.
@@ -132,8 +141,10 @@ class Core {
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
   // Appends a membership change. Returns kNotLeader unless this node is the leader. Returns kBusy
-  // if no entry of this term is committed yet, or if another change is pending. Returns
-  // kInvalidArgument if the change is invalid, for example because no voter would remain.
+  // if no entry of this term is committed yet, or if another change is pending. Also returns kBusy
+  // while followers hold read leases; the leader then stops granting them, so that a retry within
+  // an election timeout succeeds. Returns kInvalidArgument if the change is invalid, for example
+  // because no voter would remain.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change);
   // Call for each kConfChange entry of a Ready, in order, before calling OnApplied for that entry.
   // Returns the resulting configuration, which the host must persist with the next batch. Has no
@@ -145,8 +156,17 @@ class Core {
   // means that a member runs on an older copy of its disk, ignores it and returns kCorruption.
   Status Step(Message message);
   // Starts a linearizable read and returns its token. A later Ready lists the token in read_states
-  // or read_tokens_dropped. Returns kNotLeader if no leader is known.
-  Result<uint64_t> ReadIndex();
+  // or read_tokens_dropped. Returns kNotLeader if no leader is known. With `wants_lease`, a
+  // follower also asks for a read lease.
+  Result<uint64_t> ReadIndex(bool wants_lease = false);
+  // Returns false if this node must drop its read lease. It must also do so when its term changes.
+  bool MayHoldLease() const;
+  // Entries that a quorum has, but that wait for the holder of a read lease.
+  struct HeldCommit {
+    LogIndex index = 0;  // the last such entry, or 0
+    NodeId holder = kNoNode;
+  };
+  HeldCommit held_commit() const { return held_commit_; }
   // True if a linearizable read may be served at committed() without asking other nodes: this node
   // is the leader, has committed an entry of its term, and holds a lease. A sole voter always holds
   // a lease.
@@ -161,6 +181,7 @@ class Core {
   // the durable entries up to the next membership change, and grants this node a lease. Call again
   // after that change is applied. Does nothing while another node could be the leader.
   void CommitAlone();
+  // Starts a transfer. The leader keeps accepting proposals until all read leases have expired.
   Status TransferLeadership(NodeId target);
   // Reports that the connection to `id` broke, or that a message to it was dropped. If this node is
   // the leader, it goes back to probing `id`. If `id` is the leader, this node campaigns a short
@@ -220,6 +241,9 @@ class Core {
   // Returns the log index that a new snapshot must cover because a follower is waiting for it, or 0
   // if no follower needs a new snapshot.
   LogIndex SnapshotWanted() const;
+  // Returns true if this leader cannot bring `follower` up to date with entries. `commit` is a
+  // commit index that the follower has reported, for the time until it has answered a probe.
+  bool NeedsSnapshot(NodeId follower, LogIndex commit) const;
   // The first error from reading the log, or ok. After an error, Readys deliver no more committed
   // entries. The host must either stop the node, or call ReadAgain once the log may be readable.
   const Status& error() const { return error_; }
@@ -231,10 +255,15 @@ class Core {
     LogIndex next;
     std::string state;     // "probe", "replicate", "snapshot", "diverged"
     bool recently_active;  // answered within the last one to two election timeouts
+    bool unreachable;      // ReportUnreachable was called after its last answer
     bool learner;
     LogIndex pending_snapshot;  // index of the snapshot being sent, or 0
+    uint64_t silent_ms;         // since its last answer or the election, in whole election timeouts
   };
   std::vector<PeerProgress> GetProgress() const;  // empty unless leader
+  // The highest index up to which a leader has compacted its log, or this node in an earlier term.
+  // Some member may still need the entries after it.
+  LogIndex leader_compacted() const { return leader_compacted_; }
   // True if this node is the only voter.
   bool votes_alone() const;
   const std::vector<Progress>& progress() const { return progress_; }  // empty unless leader
@@ -280,7 +309,7 @@ class Core {
     Term term = 0;
     LogIndex matched = 0;            // This log matches the leader's up to here.
     std::optional<LogIndex> target;  // The leader's last index when it responded.
-    LogIndex matched_at_request = 0;
+    LogIndex matched_before = 0;     // at the previous heartbeat
     uint64_t retry_tick = 0;
     uint64_t backoff_ticks = 0;
   };
@@ -319,6 +348,8 @@ class Core {
   void HandleVoteResponse(const Message& m);
   void HandleTimeoutNow(const Message& m);
   Status StartTransfer(NodeId target);
+  void ContinueTransfer();
+  bool Transferring() const { return transferee_ != kNoNode && LeasesDrained(); }
   void SendTimeoutNow(NodeId target);
   void AbortTransfer();
 
@@ -339,10 +370,13 @@ class Core {
   // Returns true if an append was sent. With `force`, sends one even if there are no new entries.
   // If `entries` is false, the append is an empty probe.
   bool SendAppend(Progress& pr, bool force, bool entries = true);
+  void SendCommit(Progress& pr);
+  void NoteAwaitsCommit(Progress& pr, bool awaits, LogIndex follower_commit);
   void SendSnapshot(Progress& pr);
   bool MaySend(const SnapshotMeta& snapshot) const;
   void RequireSnapshot(Progress& pr, LogIndex index);
   void SendHeartbeats();
+  LogIndex QuorumIndex();
   bool MaybeCommit();
   void CommitTo(LogIndex index);
   void AppendEntries(Message& m);
@@ -355,7 +389,7 @@ class Core {
 
   // read_index.cc
   void AddRead(PendingRead read);
-  void AnswerRead(const PendingRead& read);
+  void AnswerRead(const PendingRead& read, uint64_t lease_ms = 0);
   void ReleaseEarlyReads();
   void StartRound();
   void OnRoundAnswered();
@@ -368,6 +402,14 @@ class Core {
   void HandleReadIndex(const Message& m);
   void HandleReadIndexResponse(const Message& m);
 
+  // read_lease.cc
+  uint64_t GrantLease(const Message& request);
+  bool MayGrantLease(const Progress& pr) const;
+  LogIndex HoldBack(LogIndex quorum_index);
+  void TickHolds();
+  bool LeasesDrained() const { return hold_end_ == 0; }
+  int64_t HeldLeaseNs(uint64_t granted_ms) const;
+
   // membership.cc
   // Returns the membership after the committed change at `index`.
   Result<Membership> MembershipAfter(const ConfChange& change, LogIndex index) const;
@@ -378,6 +420,7 @@ class Core {
   // it, as soon as the leader is allowed to append a change.
   void MaybeAppendOwnChange();
   void MaybeConfirmVoters();
+  bool VotersUnconfirmed() const;
   bool MayAppendChange() const;
   bool HasUnappliedCommittedChange() const;
 
@@ -459,7 +502,8 @@ class Core {
   // The value of conf_.index when CommitAlone last committed the whole durable log, or kNoLimit if
   // it has not.
   LogIndex committed_alone_ = kNoLimit;
-  LogIndex own_from_ = 0;           // first entry of this term, if leader
+  LogIndex own_from_ = 0;  // first entry of this term, if leader
+  LogIndex leader_compacted_ = 0;
   uint64_t uncommitted_bytes_ = 0;  // payload of this term's uncommitted entries
   NodeId transferee_ = kNoNode;
   int transfer_elapsed_ = 0;
@@ -476,6 +520,12 @@ class Core {
   bool lease_reads_ = false;
   Ring<SentRound> sent_rounds_;  // the first heartbeat round of each recent tick
   uint64_t lease_end_ = 0;       // tick at which the lease expires; 0 without a lease
+
+  // The read leases that this leader has granted.
+  uint64_t hold_end_ = 0;   // the latest Progress::hold_end; 0 once it has passed
+  uint64_t drain_end_ = 0;  // Until this tick, a membership change waits, and nothing is granted.
+  std::array<LogIndex, 2> earlier_quorum_{};  // QuorumIndex one and two ticks ago
+  HeldCommit held_commit_;
 
   // Contents of the next Ready, and bookkeeping for Readys that are not durable yet.
   uint64_t ready_number_ = 0;

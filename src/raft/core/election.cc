@@ -204,20 +204,23 @@ Status Core::StartTransfer(NodeId target) {
     AbortTransfer();
     return Status::Ok();
   }
-  Progress* pr = FindProgress(target);
-  if (pr == nullptr || !IsVoter(conf_, target)) {
+  if (FindProgress(target) == nullptr || !IsVoter(conf_, target)) {
     return {StatusCode::kInvalidArgument, "the target of a transfer must be a voter"};
   }
   if (transferee_ == target) return Status::Ok();
   transferee_ = target;
   transfer_elapsed_ = 0;
-  if (pr->match == log_.LastIndex()) {
-    SendTimeoutNow(target);
-  } else {
-    pr->probe_sent = false;
-    appends_wanted_ = true;
-  }
+  ContinueTransfer();
   return Status::Ok();
+}
+
+// The election of a transfer ignores promises, so it must wait until no follower has a read lease.
+void Core::ContinueTransfer() {
+  Progress* const pr = FindProgress(transferee_);
+  if (pr == nullptr || (!LeasesDrained() && !KIWI_MUTANT(kTransferUndrained))) return;
+  if (pr->match == log_.LastIndex()) return SendTimeoutNow(transferee_);
+  pr->probe_sent = false;
+  appends_wanted_ = true;
 }
 
 // Tells `target` to start an election now. That election ignores leases, and this message may be

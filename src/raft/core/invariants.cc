@@ -1,5 +1,7 @@
 #include "raft/core/invariants.h"
 
+#include <algorithm>
+
 #include "base/check.h"
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
@@ -82,6 +84,14 @@ void NodeInvariants::CheckQuorumArithmetic(const Core& core) {
           "a quorum is more than half of each half of the configuration");
   Require(!agree(core.conf_.voters, index + 1) || !agree(core.conf_.voters_outgoing, index + 1),
           "what more than half of each half holds is a quorum's");
+}
+
+const char* NodeInvariants::DisregardsHolder(const Core& leader, NodeId holder) {
+  if (leader.lease_void_) return "has told a node to campaign";
+  if (leader.now_ >= leader.lease_end_) return "has none";
+  if (!leader.conf_entries_.empty()) return "is changing the membership";
+  const auto pr = std::ranges::find(leader.progress_, holder, &Progress::id);
+  return pr == leader.progress_.end() || leader.now_ >= pr->hold_end ? "holds nothing" : nullptr;
 }
 
 bool NodeInvariants::KeepsPromise(const Core& node) { return node.now_ < node.promise_end_; }

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "raft/core/core.h"
+#include "raft/core/types.h"
 
 namespace kiwi::raft {
 
@@ -13,6 +14,8 @@ class NodeInvariants {
   // Returns true while the node has promised to neither vote nor campaign. A leader's lease may
   // rely on that promise.
   static bool KeepsPromise(const Core& node);
+  // Returns why `holder` must not have a read lease from `leader` now, or null if it may.
+  static const char* DisregardsHolder(const Core& leader, NodeId holder);
   using Handler = void (*)(const char* violated);
   static void SetHandler(Handler handler);
 

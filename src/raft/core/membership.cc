@@ -32,6 +32,12 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
     }
   }
   if (auto next = NextMembership(conf_, change); !next.ok()) return next.status();
+  // A read lease relies on the promises of this configuration's quorum.
+  if (!LeasesDrained() && !KIWI_MUTANT(kChangeUndrained)) {
+    drain_end_ = hold_end_ + static_cast<uint64_t>(options_.election_ticks);
+    return Status(StatusCode::kBusy, "the read leases of followers have not expired yet");
+  }
+  drain_end_ = 0;
   const LogIndex index = AppendOwn(EntryType::kConfChange, Encoded(change));
   return ProposeResult{term_, index};
 }
@@ -136,9 +142,11 @@ void Core::MaybeAppendOwnChange() {
 // node's membership is at most one change out of date, so once the no-op is applied, no node can
 // still be using the previous set of voters. InEveryQuorum needs this guarantee.
 void Core::MaybeConfirmVoters() {
-  if (HasTwoVoters(conf_) && conf_.voters_term != 0 && MayAppendChange())
+  if (VotersUnconfirmed() && MayAppendChange())
     AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kUpdate, id()}}}));
 }
+
+bool Core::VotersUnconfirmed() const { return HasTwoVoters(conf_) && conf_.voters_term != 0; }
 
 bool Core::HasUnappliedCommittedChange() const {
   for (size_t i = 0; i < conf_entries_.size() && conf_entries_[i] <= commit_; ++i) {

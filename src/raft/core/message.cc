@@ -17,12 +17,10 @@ constexpr char kMessageVersion = 1;
 constexpr char kConfChangeVersion = 1;
 
 constexpr uint8_t kFlagSnapshot = 4;
-constexpr uint8_t kFlagsKnown = 63;
-constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {{1, &Message::reject},
-                                                                 {2, &Message::force},
-                                                                 {8, &Message::in_every_quorum},
-                                                                 {16, &Message::vote_lost},
-                                                                 {32, &Message::wants_snapshot}};
+constexpr uint8_t kFlagsKnown = 127;
+constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {
+    {1, &Message::reject},     {2, &Message::force},           {8, &Message::in_every_quorum},
+    {16, &Message::vote_lost}, {32, &Message::wants_snapshot}, {64, &Message::awaits_commit}};
 
 // Minimum size of an encoded entry: its term, index, type and length take at least one byte each.
 constexpr size_t kEntryBytesMin = 4;
@@ -74,6 +72,10 @@ bool GetEntryBody(std::string_view* in, Entry* e) {
   return true;
 }
 
+bool NamesCompacted(MessageType type) {
+  return type == MessageType::kAppend || type == MessageType::kHeartbeat;
+}
+
 }  // namespace
 
 bool Member::Valid() const {
@@ -116,6 +118,8 @@ void EncodeMessage(const Message& m, std::string* out) {
                      m.promise_ms}) {
     PutVarint(out, v);
   }
+  if (m.type == MessageType::kVoteResponse) PutVarint(out, m.clock_us);
+  if (NamesCompacted(m.type)) PutVarint(out, m.compacted);
   if (has_snapshot) Put(out, m.snapshot);
   PutVarint(out, m.entries.size());
   for (const Entry& e : m.entries) PutEntryBody(e, out);
@@ -124,12 +128,13 @@ void EncodeMessage(const Message& m, std::string* out) {
 
 Result<Message> DecodeMessage(std::string_view bytes) {
   constexpr const char* kWhat = "a Raft message";
+  constexpr uint64_t kClockUsMax = uint64_t{1} << 60;
   KIWI_ASSIGN_OR_RETURN(std::string_view in, BodyOf(bytes, kMessageVersion, kWhat));
   Message m;
   uint8_t type = 0;
   uint8_t flags = 0;
   if (!GetFixed(&in, &type) || type < static_cast<uint8_t>(MessageType::kAppend) ||
-      type > static_cast<uint8_t>(MessageType::kDiverged) || !GetFixed(&in, &flags) ||
+      type > static_cast<uint8_t>(kLastMessageType) || !GetFixed(&in, &flags) ||
       (flags & ~kFlagsKnown) != 0) {
     return Corrupt(kWhat);
   }
@@ -139,6 +144,10 @@ Result<Message> DecodeMessage(std::string_view bytes) {
                       &m.context, &m.promise_ms}) {
     if (!GetVarint(&in, v)) return Corrupt(kWhat);
   }
+  if (m.type == MessageType::kVoteResponse &&
+      (!GetVarint(&in, &m.clock_us) || m.clock_us > kClockUsMax))
+    return Corrupt(kWhat);
+  if (NamesCompacted(m.type) && !GetVarint(&in, &m.compacted)) return Corrupt(kWhat);
   if ((flags & kFlagSnapshot) != 0 && !Get(&in, &m.snapshot)) return Corrupt(kWhat);
   uint64_t count = 0;
   if (!GetVarint(&in, &count) || count > in.size() / kEntryBytesMin) return Corrupt(kWhat);

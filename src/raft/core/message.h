@@ -29,7 +29,9 @@ enum class MessageType : uint8_t {
   kRecovery,  // A recovering node asks where the leader's log ends (recovery.cc).
   kRecoveryResponse,
   kDiverged,  // The leader lacks the follower's last committed entry (divergence.cc).
+  kCommit,    // The commit index has advanced, and no append carries it. Not acknowledged.
 };
+inline constexpr MessageType kLastMessageType = MessageType::kCommit;
 
 struct Message {
   MessageType type = MessageType::kHeartbeat;
@@ -50,17 +52,27 @@ struct Message {
   bool reject = false;       // in kHeartbeatResponse: the follower has diverged
   LogIndex reject_hint = 0;  // with reject: the next index to probe
   // Depends on the type: a read token, a heartbeat round, the target of kTransferLeader, or a
-  // recovery's nonce. In vote requests, and in rejected votes and appends: the term at `commit`.
+  // recovery's nonce. In vote requests, kCommit, and rejected votes and appends: the term at
+  // `commit`.
   uint64_t context = 0;
   // kHeartbeatResponse: how long, in real time, the follower promises not to help elect another
-  // leader.
+  // leader. kReadIndex, kReadIndexResponse: the read lease that is requested or granted, or 0.
   uint64_t promise_ms = 0;
+  // kVoteResponse: the voter's replicated clock, or 0 if it has not heard a leader since its start.
+  // Only the hosts set and read it.
+  uint64_t clock_us = 0;
+  // kAppend, kHeartbeat: the leader has compacted its log up to this index.
+  LogIndex compacted = 0;
   // kVote: part of a leadership transfer, so the old leader's lease does not block the vote.
   // kAppendResponse: the follower requests a snapshot to replace its state (state_trust.cc).
   bool force = false;
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate
   bool vote_lost = false;        // kRecovery: the node may have lost its term and vote
   bool wants_snapshot = false;   // kHeartbeatResponse: the node needs a snapshot before any entries
+  // A client of the follower waits for the commit index. The follower's host sets it in a
+  // kAppendResponse. The leader's host may delay a kCommit without it, and drop that at the next
+  // kAppend.
+  bool awaits_commit = false;
 };
 
 enum class ConfChangeType : uint8_t {

@@ -40,6 +40,28 @@
   X(kLeaseSurvivesTransfer, "the lease is used after the transfer has begun")                     \
   X(kLostLinkEndsPromise, "a broken connection to the leader ends the promise to it")             \
   X(kLeaseForgottenAtRestart, "a restarted follower votes at once")                               \
+  X(kGrantorVotes, "a leader that steps down votes although its grants may hold")                 \
+  X(kChangeUndrained, "a membership change begins while a follower has a read lease")             \
+  X(kTransferUndrained, "a transfer begins while a follower has a read lease")                    \
+  X(kGrantAfterTimeoutNow, "a read lease is granted after a transfer was abandoned")              \
+  X(kGrantToLearner, "a learner gets a read lease")                                               \
+  X(kGrantOutlastsLeader, "a read lease outlasts the leader's own lease")                         \
+  X(kGrantCountsTick, "a grant counts on all of the leader's current tick")                       \
+  X(kHoldEndsWithLink, "a broken connection ends a hold")                                         \
+  X(kHoldIgnoresSkew, "a leader holds as if its clock could not be fast")                         \
+  X(kHoldRoundsDown, "a hold is rounded down to ticks")                                           \
+  X(kCommitIgnoresHolder, "a commit does not wait for the holder of a read lease")                \
+  X(kRenewsLaggard, "a follower that takes no entries renews its read lease")                     \
+  X(kNoCommitAtExpiry, "held entries wait for the next acknowledgement after the hold")           \
+  X(kHolderCountsFromAnswer, "a read lease begins at the answer, not at the request")             \
+  X(kHolderIgnoresSkew, "a holder counts its lease as if its clock could not be slow")            \
+  X(kHolderWithoutBarrier, "a read lease takes effect before its index is applied")               \
+  X(kAckBeforeMark, "an entry marks its stripes only after it is acknowledged")                   \
+  X(kUnmarkAtCommit, "a mark ends when its entry commits, not when it is applied")                \
+  X(kHolderIgnoresClock, "a holder ignores the timestamps of unapplied entries")                  \
+  X(kHolderIgnoresGlobal, "an entry that concerns all keys marks no stripe")                      \
+  X(kProbeUnacknowledged, "an append without entries is not acknowledged")                        \
+  X(kNoticeNeverSent, "followers learn of a commit only from appends and heartbeats")             \
   X(kTwoConfChanges, "a second change is accepted while one is pending")                          \
   X(kCampaignUnappliedChange, "a campaign with a committed change not yet applied")               \
   X(kRemovedCampaigns, "a node that is not a voter campaigns")                                    \
@@ -76,6 +98,8 @@
   X(kNoResend, "writes are not sent again after a broken connection")                             \
   X(kSnapshotKeepsAppended, "an entry that a snapshot covers is later taken for lost")            \
   X(kSnapshotLosesForwarded, "a forwarded write that a snapshot may cover is retried")            \
+  X(kSnapshotEndsLaterForwards, "a snapshot ends a write that was forwarded after its index")     \
+  X(kForwardOfLaggardAccepted, "a leader accepts a write from a node that needs a snapshot")      \
   X(kLinkDownWithoutDeadline, "a broken connection starts no deadline")                           \
   X(kNewLeaderWithoutDeadline, "a change of the leader starts no deadline")                       \
   X(kDeadlineMeansLost, "a write is retried when its deadline passes")                            \

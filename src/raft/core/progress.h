@@ -75,7 +75,8 @@ struct Progress {
   ProgressState state = ProgressState::kProbe;
   bool probe_sent = false;        // kProbe: an append is unanswered
   LogIndex pending_snapshot = 0;  // kSnapshot: index of the snapshot being sent
-  LogIndex sent_commit = 0;       // the commit index of the last append sent
+  LogIndex sent_commit = 0;       // the commit index that the follower has been sent
+  bool awaits_commit = false;     // See Message::awaits_commit.
   // If not 0, the follower needs a snapshot that covers at least this index.
   LogIndex snapshot_from = 0;
   // The follower has committed entries that the leader lacks, so it gets no appends.
@@ -86,10 +87,14 @@ struct Progress {
   LogIndex barrier = 0;
   bool recently_active = false;  // answered since the last quorum check
   bool active_before = false;    // answered between the last two quorum checks
+  uint64_t silent_checks = 0;    // consecutive quorum checks without an answer
+  bool unreachable = false;      // reported as unreachable since its last answer
   bool learner = false;
   uint64_t acked_round = 0;  // latest heartbeat round that the follower has answered
   // The follower has promised to stay out of elections until this tick of the leader's clock.
   uint64_t promise_end = 0;
+  // The follower may hold a read lease until this tick, so no commit passes `match` before it.
+  uint64_t hold_end = 0;
   Inflights inflights;
 };
 

@@ -18,15 +18,13 @@ namespace {
 
 constexpr size_t kMaxPendingReads = 1 << 16;
 
-// Returns the minimum real duration of a tick, allowing for a fast clock.
 uint64_t ShortestTickUs(const CoreOptions& options) {
-  const int drift = KIWI_MUTANT(kPromiseIgnoresSkew) ? 0 : options.clock_drift_percent;
-  return static_cast<uint64_t>(options.tick_ms * 10 * (100 - drift));
+  return KIWI_MUTANT(kPromiseIgnoresSkew) ? options.tick_ms * 1000 : options.shortest_tick_us();
 }
 
 }  // namespace
 
-Result<uint64_t> Core::ReadIndex() {
+Result<uint64_t> Core::ReadIndex(bool wants_lease) {
   if (role_ != Role::kLeader && leader_ == kNoNode) {
     return Status(StatusCode::kNotLeader, "no leader is known");
   }
@@ -47,6 +45,7 @@ Result<uint64_t> Core::ReadIndex() {
   m.type = MessageType::kReadIndex;
   m.to = leader_;
   m.context = token;
+  if (wants_lease && MayHoldLease()) m.promise_ms = kReadLeaseMsMax;
   AttachCommitted(&m);
   Send(std::move(m));
   return token;
@@ -70,7 +69,7 @@ void Core::AddRead(PendingRead read) {
   reads_.push_back(read);
 }
 
-void Core::AnswerRead(const PendingRead& read) {
+void Core::AnswerRead(const PendingRead& read, uint64_t lease_ms) {
   if (read.from == id()) {
     read_states_.push_back({read.token, read.index});
     return;
@@ -80,6 +79,7 @@ void Core::AnswerRead(const PendingRead& read) {
   m.to = read.from;
   m.index = read.index;
   m.context = read.token;
+  m.promise_ms = lease_ms;
   Send(std::move(m));
 }
 
@@ -207,7 +207,10 @@ void Core::HandleReadIndex(const Message& m) {
   // Ignore read requests from a diverged follower. It may not know yet that it has diverged.
   if (LacksEntry(m.index, m.log_term)) return;
   const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
-  if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read);
+  if (Progress* const pr = FindProgress(m.from)) NoteAwaitsCommit(*pr, true, m.index);
+  if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read, GrantLease(m));
+  if (KIWI_MUTANT(kGrantAfterTimeoutNow) && lease_void_ && now_ < lease_end_)
+    return AnswerRead(read, GrantLease(m));
   AddRead(read);
 }
 
@@ -218,7 +221,8 @@ void Core::HandleReadIndexResponse(const Message& m) {
   forwarded_reads_.erase(it);
   // A diverged node's data differ from the leader's, so make its reads wait until it has committed
   // another entry.
-  read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
+  read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index,
+                          HeldLeaseNs(m.promise_ms)});
 }
 
 }  // namespace kiwi::raft

@@ -22,6 +22,9 @@ struct SoftState {
 struct ReadState {
   uint64_t token = 0;  // from Core::ReadIndex()
   LogIndex index = 0;
+  // The read lease that came with the answer, or 0. It lasts this long on this node's clock, from
+  // the call of Core::ReadIndex.
+  int64_t lease_ns = 0;
 };
 
 struct Ready {

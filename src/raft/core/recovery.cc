@@ -61,10 +61,10 @@ void Core::DetectLostEntries(const Message& heartbeat) {
 void Core::RequestRecovery() {
   if (!recovery_) return;
   Recovery& r = CurrentRecovery();
-  if (r.target && (r.matched > r.matched_at_request || now_ < r.retry_tick)) return;
+  if (r.matched > std::exchange(r.matched_before, r.matched)) r.retry_tick = now_ + r.backoff_ticks;
+  if (r.target && now_ < r.retry_tick) return;
   r.backoff_ticks = r.target ? 2 * r.backoff_ticks : static_cast<uint64_t>(options_.election_ticks);
   r.retry_tick = now_ + r.backoff_ticks;
-  r.matched_at_request = r.matched;
   Message m;
   m.type = MessageType::kRecovery;
   m.to = leader_;

@@ -1,5 +1,6 @@
 // Appends, commit and snapshots (dissertation 3.5, 3.6.2, 5; pipelining 10.2.1).
 #include <algorithm>
+#include <utility>
 
 #include "base/check.h"
 #include "raft/core/core.h"
@@ -9,7 +10,7 @@ namespace kiwi::raft {
 
 Status Core::CanPropose(uint64_t bytes) const {
   if (role_ != Role::kLeader) return Status(StatusCode::kNotLeader, "this node does not lead");
-  if (transferee_ != kNoNode && !KIWI_MUTANT(kProposeDuringTransfer)) {
+  if (Transferring() && !KIWI_MUTANT(kProposeDuringTransfer)) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
   // If no bytes are uncommitted, accept a proposal of any size. Otherwise a proposal larger than
@@ -44,7 +45,8 @@ void Core::AckOwnLog() {
   if (self->OnAck(acked)) MaybeCommit();
 }
 
-bool Core::MaybeCommit() {
+// Returns the highest index that a quorum has acknowledged.
+LogIndex Core::QuorumIndex() {
   const auto match = [this](NodeId node) {
     const Progress* pr = FindProgress(node);
     return pr != nullptr ? pr->match : 0;
@@ -55,6 +57,11 @@ bool Core::MaybeCommit() {
     all.voters.insert(all.voters.end(), conf_.learners.begin(), conf_.learners.end());
     index = QuorumValue(all, match);
   }
+  return index;
+}
+
+bool Core::MaybeCommit() {
+  const LogIndex index = HoldBack(QuorumIndex());
   if (index <= commit_) return false;
   // Only entries of the current term commit by counting replicas (3.6.2, Figure 8).
   if (!log_.Matches(index, term_) && !KIWI_MUTANT(kCommitOldTerm)) return false;
@@ -90,10 +97,31 @@ void Core::FlushAppends() {
     while (!pr.Paused() && pr.next <= log_.LastIndex()) {
       if (!SendAppend(pr, false)) break;
     }
-    if (pr.state == ProgressState::kReplicate && !pr.Paused() && pr.sent_commit < commit_) {
-      SendAppend(pr, true);
-    }
+    if (pr.state == ProgressState::kReplicate) SendCommit(pr);
   }
+}
+
+// Tells the follower the commit index, unless an append has. If the notice is lost, the next
+// heartbeat does.
+void Core::SendCommit(Progress& pr) {
+  const LogIndex commit = std::min(commit_, pr.next - 1);
+  if (commit <= pr.sent_commit || pr.diverged || KIWI_MUTANT(kNoticeNeverSent)) return;
+  pr.sent_commit = commit;
+  Message m;
+  m.type = MessageType::kCommit;
+  m.to = pr.id;
+  m.commit = commit;
+  m.context = log_.TermAt(commit).value_or(0);
+  // A membership change may end this leader's contact with the follower.
+  m.awaits_commit = pr.awaits_commit || HasUnappliedCommittedChange();
+  Send(std::move(m));
+}
+
+void Core::NoteAwaitsCommit(Progress& pr, bool awaits, LogIndex follower_commit) {
+  if (std::exchange(pr.awaits_commit, awaits) || !awaits) return;
+  // The host may still be delaying the last notice, so repeat it.
+  pr.sent_commit = std::min(pr.sent_commit, follower_commit);
+  appends_wanted_ = true;
 }
 
 bool Core::SendAppend(Progress& pr, bool force, bool entries) {
@@ -103,6 +131,7 @@ bool Core::SendAppend(Progress& pr, bool force, bool entries) {
   m.to = pr.id;
   m.index = pr.next - 1;
   m.commit = commit_;
+  m.compacted = log_.FirstIndex() - 1;
   const std::optional<Term> term = log_.TermAt(m.index);
   if (!term || pr.next < log_.FirstIndex() || pr.snapshot_from != 0) {
     SendSnapshot(pr);
@@ -127,7 +156,7 @@ bool Core::SendAppend(Progress& pr, bool force, bool entries) {
   uint64_t bytes = 0;
   for (const Entry& e : m.entries) bytes += e.bytes().size();
   pr.OnSend(m.index + m.entries.size(), bytes);
-  pr.sent_commit = commit_;
+  pr.sent_commit = std::min<LogIndex>(commit_, m.index + m.entries.size());
   Send(std::move(m));
   return true;
 }
@@ -180,6 +209,14 @@ LogIndex Core::SnapshotWanted() const {
   return std::max(wanted, conf_.index);
 }
 
+bool Core::NeedsSnapshot(NodeId follower, LogIndex commit) const {
+  const auto pr = std::ranges::find(progress_, follower, &Progress::id);
+  if (pr == progress_.end() || KIWI_MUTANT(kForwardOfLaggardAccepted)) return false;
+  if (pr->state == ProgressState::kSnapshot && commit < pr->pending_snapshot) return true;
+  const LogIndex sent = pr->state == ProgressState::kReplicate ? pr->next - 1 : pr->match;
+  return std::max(sent, commit) + 1 < log_.FirstIndex();
+}
+
 void Core::SendHeartbeats() {
   for (const Progress& pr : progress_) {
     if (pr.id == id()) continue;
@@ -191,6 +228,7 @@ void Core::SendHeartbeats() {
     // Cap the commit index at the match index, because the follower's log may differ beyond it.
     m.commit = KIWI_MUTANT(kHeartbeatCommitUnbounded) ? commit_ : std::min(commit_, pr.match);
     m.context = round_;
+    m.compacted = log_.FirstIndex() - 1;
     Send(std::move(m));
   }
 }
@@ -228,7 +266,8 @@ void Core::AppendEntries(Message& m) {
   const LogIndex proven = KIWI_MUTANT(kCommitBeyondAppend) ? log_.LastIndex() : last_new;
   CommitTo(std::min(m.commit, proven));
   response.index = last_new;
-  Send(std::move(response));
+  response.commit = commit_;
+  if (!m.entries.empty() || !KIWI_MUTANT(kProbeUnacknowledged)) Send(std::move(response));
   NoteMatch(last_new);
 }
 
@@ -325,7 +364,9 @@ std::vector<Core::PeerProgress> Core::GetProgress() const {
   for (const Progress& pr : progress_) {
     peers.push_back(
         {pr.id, pr.match, pr.next, pr.diverged ? "diverged" : ProgressStateName(pr.state),
-         pr.recently_active || pr.active_before || pr.id == id(), pr.learner, pr.pending_snapshot});
+         pr.recently_active || pr.active_before || pr.id == id(), pr.unreachable, pr.learner,
+         pr.pending_snapshot,
+         pr.silent_checks * static_cast<uint64_t>(options_.election_ticks) * options_.tick_ms});
   }
   return peers;
 }
@@ -334,6 +375,7 @@ void Core::HandleAppendResponse(const Message& m) {
   Progress* pr = FindProgress(m.from);
   if (pr == nullptr) return;
   pr->recently_active = true;
+  pr->unreachable = false;
   if (m.force) return HandleReplacementRequest(*pr, m);
   const auto [committed, committed_term] =
       m.reject ? std::pair(m.commit, m.context) : std::pair(m.index, m.log_term);
@@ -350,6 +392,7 @@ void Core::HandleAppendResponse(const Message& m) {
     return;
   }
   pr->snapshot_from = 0;
+  NoteAwaitsCommit(*pr, m.awaits_commit, m.commit);
   const bool advanced = pr->OnAck(m.index);
   if (!advanced && !(pr->state == ProgressState::kProbe && pr->match == m.index)) return;
   switch (pr->state) {
@@ -365,13 +408,14 @@ void Core::HandleAppendResponse(const Message& m) {
   }
   appends_wanted_ = true;
   MaybeCommit();
-  if (transferee_ == m.from && pr->match == log_.LastIndex()) SendTimeoutNow(m.from);
+  if (transferee_ == m.from && pr->match == log_.LastIndex()) ContinueTransfer();
 }
 
 void Core::HandleHeartbeatResponse(const Message& m) {
   Progress* pr = FindProgress(m.from);
   if (pr == nullptr || m.context > round_) return;
   pr->recently_active = true;
+  pr->unreachable = false;
   pr->acked_round = std::max(pr->acked_round, m.context);
   NotePromise(*pr, m);
   CheckDivergence(*pr, m);

@@ -152,6 +152,7 @@ void Core::StepLeader(Message& m) {
 }
 
 void Core::StepFollower(Message& m) {
+  leader_compacted_ = std::max(leader_compacted_, m.compacted);
   switch (m.type) {
     case MessageType::kAppend:
       AppendEntries(m);
@@ -174,6 +175,9 @@ void Core::StepFollower(Message& m) {
       break;
     case MessageType::kRecoveryResponse:
       HandleRecoveryResponse(m);
+      break;
+    case MessageType::kCommit:
+      if (!diverged_) LearnCommit(m);
       break;
     case MessageType::kDiverged:
       HandleDiverged(m);

@@ -40,7 +40,8 @@ Status FenceLaterParts(Nodes& nodes, const Job& job) {
     for (const Address& address : FencingOrder(surveyed)) unfenced.emplace_back(address, &part);
   }
   for (const auto& [address, part] : unfenced)
-    KIWI_RETURN_IF_ERROR(nodes.Call(address, part->fence).status().WithContext(address.ToString()));
+    KIWI_RETURN_IF_ERROR(
+        nodes.Ask(address, kFence, part->fence).status().WithContext(address.ToString()));
   return {};
 }
 
@@ -78,7 +79,7 @@ Status PassRecordOn(Nodes& nodes, std::span<const Surveyed> surveyed, const Join
       missing = WaitsForAnswer(node);
     } else if (!HasTaken(*node.view, record) && CheckToken(*node.view, record).ok() &&
                reserved->id != record.donor) {
-      const Status taken = nodes.Call(node.address, Adopt{record}).status();
+      const Status taken = nodes.Ask(node.address, kAdopt, record).status();
       if (!taken.ok()) missing = taken.WithContext(node.address.ToString());
     }
   }
@@ -125,13 +126,6 @@ std::optional<size_t> Job::PartOf(const Address& address) const {
     if (std::ranges::count(parts[index].nodes, address) != 0) return index;
   }
   return std::nullopt;
-}
-
-Result<JobStatus> AskForJob(Nodes& nodes, const Address& address) {
-  KIWI_ASSIGN_OR_RETURN(const std::string reply, nodes.Call(address, ReadJob{}));
-  std::optional<JobStatus> status = Decode<JobStatus>(reply);
-  if (!status) return Status(StatusCode::kSerialization, "a job's status is malformed");
-  return *std::move(status);
 }
 
 JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan) {
@@ -184,11 +178,10 @@ bool IsOver(const NodeView& self, const Job& job, bool part_finished) {
 }
 
 Status SpreadJob(Nodes& nodes, const Job& job) {
-  const Request request = StoreJob{Encode(job)};
   Status first_error;
   for (const JobPart& part : job.parts) {
     for (const Address& address : part.nodes) {
-      const Status stored = nodes.Call(address, request).status();
+      const Status stored = nodes.Ask(address, kStoreJob, job).status();
       if (stored.ok()) continue;
       if (first_error.ok()) first_error = stored.WithContext(address.ToString());
       if (address == part.nodes.front()) break;

@@ -66,7 +66,6 @@ inline bool IsHealingJob(const Job& job) {
   return job.automatic && job.parts.front().request.source == Source::kNothing;
 }
 
-// The answer to ReadJob.
 struct JobStatus {
   std::optional<Job> job;
   std::string activity;         // The step that the job is at, or the obstacle that it waits for.
@@ -86,8 +85,9 @@ struct JobStatus {
   }
 };
 
-// Sends ReadJob to a node. Returns the call's error, or kSerialization for a malformed answer.
-Result<JobStatus> AskForJob(Nodes& nodes, const Address& address);
+// Makes a node store the job, and take its part in it. The node replies once the job is durable.
+inline constexpr rpc::Method<Job> kStoreJob{"identity.store-job", 30s};
+inline constexpr rpc::Method<rpc::Nothing, JobStatus> kReadJob{"identity.read-job", 30s};
 
 // Returns the part that carries out `plan`, with the addresses at which its nodes were surveyed.
 JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan);
@@ -107,7 +107,7 @@ Result<bool> ShouldStore(const NodeView& self, const Job* held, const Job& offer
 // part (AdvancePart), unless that is superseded.
 bool IsOver(const NodeView& self, const Job& job, bool part_finished);
 
-// Sends StoreJob to all nodes of the job, and returns the first error. The first runner must have
+// Stores the job on all nodes of the job, and returns the first error. The first runner must have
 // succeeded in this before it calls AdvancePart without a record. A runner gets the job before the
 // other nodes of its part, so they may drop the job if it lacks it.
 Status SpreadJob(Nodes& nodes, const Job& job);

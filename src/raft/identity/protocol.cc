@@ -7,28 +7,26 @@
 namespace kiwi::identity {
 
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses, const Hello& hello) {
-  const std::vector<Result<std::string>> replies = nodes.CallEach(addresses, hello);
-  KIWI_DCHECK(replies.size() == addresses.size(), "CallEach returns one result per address");
+  std::vector<Result<NodeView>> replies =
+      nodes.AskEach(addresses, hello.whole_record ? kHello.Within(30s) : kHello, hello);
   std::vector<Surveyed> surveyed(addresses.size());
   for (size_t i = 0; i < surveyed.size(); ++i) {
     surveyed[i].address = addresses[i];
-    if (replies[i].ok()) surveyed[i].view = Decode<NodeView>(*replies[i]);
-    if (surveyed[i].view) continue;
-    surveyed[i].error = replies[i].ok() ? "its reply is malformed" : replies[i].status().message();
+    if (replies[i].ok()) surveyed[i].view = *std::move(replies[i]);
+    surveyed[i].error = replies[i].status().message();
     surveyed[i].refused = replies[i].status().code() == StatusCode::kConfig;
   }
   return surveyed;
 }
 
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys) {
-  const Result<std::string> reply = nodes.Call(address, CheckRestart{needs_keys});
-  if (std::optional<Peers> peers = reply.ok() ? Decode<Peers>(*reply) : std::nullopt)
-    return *std::move(peers);
+  Result<Peers> reply = nodes.Ask(address, kCheckRestart, needs_keys);
+  if (reply.ok()) return reply;
   const StatusCode code = reply.status().code();
-  const bool passing = code == StatusCode::kBusy || code == StatusCode::kNetwork;
+  const bool passing = code == StatusCode::kBusy || code == StatusCode::kNetwork ||
+                       code == StatusCode::kUnknownOutcome;
   return Status(passing ? StatusCode::kBusy : StatusCode::kInvalidArgument,
-                address.ToString() + ": " +
-                    std::string(reply.ok() ? "its reply is malformed" : reply.status().message()));
+                address.ToString() + ": " + std::string(reply.status().message()));
 }
 
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record) {
@@ -41,8 +39,9 @@ Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken
     addresses.push_back(node == surveyed.end() ? reservation.address : node->address);
   }
   KIWI_RETURN_IF_ERROR(
-      nodes.Call(addresses.front(), Adopt{record}).status().WithContext(addresses[0].ToString()));
-  if (record.donor == raft::kNoNode) nodes.CallEach(std::span(addresses).subspan(1), Adopt{record});
+      nodes.Ask(addresses.front(), kAdopt, record).status().WithContext(addresses[0].ToString()));
+  if (record.donor == raft::kNoNode)
+    (void)nodes.AskEach(std::span(addresses).subspan(1), kAdopt, record);
   return {};
 }
 

@@ -1,6 +1,6 @@
-// The requests that nodes and kiwi-ctl send to a node about its identity (docs/formats.md,
-// "Identity"). They arrive on the Raft port, so the sender has already authenticated with
-// raft.secret. Every request is safe to retry.
+// The methods by which nodes and kiwi-ctl ask a node about its identity, and change it. Calls
+// arrive on the Raft port, so the caller has already authenticated with raft.secret. Every call is
+// safe to retry.
 #pragma once
 
 #include <cstdint>
@@ -8,10 +8,9 @@
 #include <span>
 #include <string>
 #include <tuple>
-#include <variant>
 #include <vector>
 
-#include "base/fields.h"
+#include "base/rpc/rpc.h"
 #include "base/status.h"
 #include "raft/identity/view.h"
 
@@ -25,21 +24,14 @@ struct Hello {
 
   static auto Fields(auto& r) { return std::tie(r.from, r.whole_record); }
 };
+inline constexpr rpc::Method<Hello, NodeView> kHello{"identity.hello", 2s};
 
-// Asks a leader to admit the sender. The reply is a JoinToken.
-struct Ask {
-  NodeView from;
+// Asks a leader to admit the node that the view describes.
+inline constexpr rpc::Method<NodeView, JoinToken> kAskToJoin{"identity.ask", 30s};
 
-  static auto Fields(auto& r) { return std::tie(r.from); }
-};
-
-// Makes the node join the shard that `token` describes. The node replies once it has durably
+// Makes the node join the shard that the token describes. The node replies once it has durably
 // accepted the token, and then restarts.
-struct Adopt {
-  JoinToken token;
-
-  static auto Fields(auto& r) { return std::tie(r.token); }
-};
+inline constexpr rpc::Method<JoinToken> kAdopt{"identity.adopt", 30s};
 
 // Tells a node that a disaster recovery is replacing the node's generation with `successor`. The
 // node stops acknowledging writes, and replies once the fence is durable.
@@ -55,60 +47,49 @@ struct Fence {
   }
   static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
 };
+inline constexpr rpc::Method<Fence> kFence{"identity.fence", 30s};
 
 // Makes the node write its applied state (or, if its disk is damaged, its remaining checkpoint) to
 // a staged file, and returns the file's name. A node has at most one staged file, which is in
 // backup format. Naming that file in JoinToken::staged makes it the initial data of a new
 // generation.
-struct StageOwn {
-  static auto Fields(auto&) { return std::tie(); }
-};
+inline constexpr rpc::Method<rpc::Nothing, std::string> kStageOwn{"identity.stage-own", 1h};
 
-// Returns at most kStagedPieceBytes of the node's staged file (see StageOwn) from `offset` on, or
+// Returns at most kStagedPieceBytes of the node's staged file from an offset on, or
 // "" at its end.
-struct ReadStaged {
-  uint64_t offset = 0;
+inline constexpr rpc::Method<uint64_t, std::string> kReadStaged{"identity.read-staged", 30s};
 
-  static auto Fields(auto& r) { return std::tie(r.offset); }
-};
-
-// Uploads one piece of the node's staged file (see StageOwn). Pieces must be sent in order, and
+// Uploads one piece of the node's staged file. Pieces must be sent in order, and
 // offset 0 begins a new file. An empty piece ends the upload; the node then checks that it can read
 // the file, and returns the file's name.
-struct WriteStaged {
+struct StagedPiece {
   uint64_t offset = 0;
   std::string bytes;
 
   static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
 };
+inline constexpr rpc::Method<StagedPiece, std::string> kWriteStaged{"identity.write-staged", 1h};
 
 // Lets a shard serve after the current cold start without waiting for its witness shard to confirm
 // that its data are up to date (cluster/shards/core/check_in.h).
-struct Waive {
-  static auto Fields(auto&) { return std::tie(); }
-};
-
-// Returns the ACL users, functions and settings that the node has applied, as a shards::SharedCopy.
-struct ReadShared {
-  static auto Fields(auto&) { return std::tie(); }
-};
+inline constexpr rpc::Method<rpc::Nothing> kWaive{"identity.waive", 30s};
 
 // Checks that the node could restart with a JoinToken, and returns the Peers options that it would
 // then read from its configuration. Fails if an invalid configuration, missing encryption keys or a
 // full disk would prevent the restart.
-struct CheckRestart {
-  // Whether to check that the node has the encryption keys for its current data. False if those
-  // data are about to be replaced.
-  bool needs_keys = true;
-
-  static auto Fields(auto& r) { return std::tie(r.needs_keys); }
-};
+// The request is false if the node's data are about to be replaced, so that it needs no keys.
+inline constexpr rpc::Method<bool, Peers> kCheckRestart{"identity.check-restart", 30s};
 
 // Returns the node's newest ACL users, encoded by commands::EncodeUsers. A fenced node (see Fence)
 // first applies its whole log.
-struct ReadUsers {
-  static auto Fields(auto&) { return std::tie(); }
-};
+inline constexpr rpc::Method<rpc::Nothing, std::string> kReadUsers{"identity.read-users", 1h};
+// Does the same for commands::EncodeDefinitions.
+inline constexpr rpc::Method<rpc::Nothing, std::string> kReadDefinitions{
+    "identity.read-definitions", 1h};
+// Rereads the node's ACL file, and returns the internal write that loads it if it has been edited.
+// Returns no words if the node has no valid file.
+inline constexpr rpc::Method<rpc::Nothing, std::vector<std::string>> kReadUsersFile{
+    "identity.read-users-file", 5s};
 
 // A running member of a shard, with the addresses that it announces.
 struct Whereabouts {
@@ -128,45 +109,43 @@ struct Introduce {
 
   static auto Fields(auto& r) { return std::tie(r.cluster_id, r.nodes); }
 };
-
-// Makes the node store a recovery job, an encoded Job (job.h), and take its part in it. The node
-// replies once the job is durable.
-struct StoreJob {
-  std::string job;
-
-  static auto Fields(auto& r) { return std::tie(r.job); }
-};
-
-// Returns the node's JobStatus (job.h).
-struct ReadJob {
-  static auto Fields(auto&) { return std::tie(); }
-};
+inline constexpr rpc::Method<Introduce> kIntroduce{"identity.introduce", 30s};
 
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
-// The order of the alternatives is part of the wire format.
-using Request = std::variant<Hello, Ask, Adopt, Fence, StageOwn, ReadStaged, WriteStaged, Waive,
-                             ReadShared, CheckRestart, ReadUsers, Introduce, StoreJob, ReadJob>;
-
-// Sends identity requests to nodes by address. Both methods block, with a timeout that depends on
-// the request.
-class Nodes {
+// Calls these methods on nodes by their Raft addresses.
+class Nodes : public rpc::Client<Address> {
  public:
-  virtual ~Nodes() = default;
+  // Ask and AskEach wait until `deadline`, besides each method's own timeout.
+  explicit Nodes(runtime::Deadline deadline = runtime::System().Never()) : deadline_(deadline) {}
 
-  // Sends `request` to each address, and returns a reply or an error for each. A kNetwork error
-  // does not rule out that the node received the request.
-  virtual std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                                    const Request& request) = 0;
-  Result<std::string> Call(const Address& address, const Request& request) {
-    return std::move(CallEach({&address, 1}, request).front());
+  template <typename Request, typename Reply>
+  Result<Reply> Ask(const Address& address, const rpc::Method<Request, Reply>& method,
+                    const std::type_identity_t<Request>& request = {}) {
+    return Call(address, method, request).Wait(deadline_);
   }
+  // Asks all nodes at once, and returns their replies in the same order.
+  template <typename Request, typename Reply>
+  std::vector<Result<Reply>> AskEach(std::span<const Address> addresses,
+                                     const rpc::Method<Request, Reply>& method,
+                                     const std::type_identity_t<Request>& request = {}) {
+    std::vector<runtime::Future<Result<Reply>>> calls;
+    calls.reserve(addresses.size());
+    for (const Address& address : addresses) calls.push_back(Call(address, method, request));
+    std::vector<Result<Reply>> replies;
+    replies.reserve(calls.size());
+    for (auto& call : calls) replies.push_back(call.Wait(deadline_));
+    return replies;
+  }
+
+ private:
+  const runtime::Deadline deadline_;
 };
 
 // Sends `hello` to each address, and returns the answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
-// Sends CheckRestart to `address`. Returns kBusy if the node is unreachable or restarting, and
+// Calls kCheckRestart on `address`. Returns kBusy if the node is unreachable or restarting, and
 // kInvalidArgument for any other failure. The error message includes the address.
 Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
 // Sends the bootstrap `record` to the nodes in record.reservations, using their addresses from

@@ -314,7 +314,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
   const raft::Membership& successor = confirmed.record.membership;
   const std::vector<Address> addresses = FencingOrder(confirmed.initial_members);
   for (const Address& address : addresses) {
-    KIWI_RETURN_IF_ERROR(nodes.Call(address, Fence{successor, confirmed.ended})
+    KIWI_RETURN_IF_ERROR(nodes.Ask(address, kFence, {successor, confirmed.ended})
                              .status()
                              .WithContext(address.ToString()));
   }
@@ -341,7 +341,7 @@ Result<RecoveryPlan> Recover(Nodes& nodes, const RecoveryRequest& request,
   plan.record.membership.generation = successor.generation;
   const Surveyed& donor = plan.initial_members.front();
   if (request.source == Source::kSurvivors && donor.view->disk != Disk::kIntact) {
-    KIWI_ASSIGN_OR_RETURN(plan.record.staged, nodes.Call(donor.address, StageOwn{}));
+    KIWI_ASSIGN_OR_RETURN(plan.record.staged, nodes.Ask(donor.address, kStageOwn));
   }
   KIWI_RETURN_IF_ERROR(prepare(plan));
   KIWI_RETURN_IF_ERROR(Deliver(nodes, plan.initial_members, plan.record));

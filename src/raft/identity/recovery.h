@@ -26,7 +26,7 @@ namespace kiwi::identity {
 
 enum class Source : uint8_t {
   kSurvivors,  // The most up-to-date surviving log, or the checkpoint on a damaged disk.
-  kFile,       // A file that the caller uploads to the donor (WriteStaged).
+  kFile,       // A file that the caller uploads to the donor (kWriteStaged).
   kNothing,
 };
 

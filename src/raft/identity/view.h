@@ -142,7 +142,7 @@ struct NodeView {
   // or 0 if there is none.
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
-  // The name of a file, in backup format, that can seed a new generation (StageOwn). Files with
+  // The name of a file, in backup format, that can seed a new generation (kStageOwn). Files with
   // equal contents have equal names.
   std::string staged;
   // The bootstrap record that started this generation, kept until the generation has committed an

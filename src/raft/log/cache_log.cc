@@ -42,7 +42,7 @@ bool CacheLog::TakesMoreThan(uint64_t bytes) const {
 
 Status CacheLog::Store(const LogBatch&, const LogState::Plan&, LogIndex, LogIndex) {
   if (TakesMoreThan(2 * kept_bytes_) &&
-      spiller_.Start("kiwi-spill", kSpillPeriodMs, [this] { Spill(); }).ok()) {
+      spiller_.Start(kSpillPeriodMs * 1ms, [this] { Spill(); }).ok()) {
     spiller_.Wake();
   }
   return {};

@@ -14,8 +14,8 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "raft/log/durable_log.h"
 #include "raft/log/entry_cipher.h"
 #include "storage/crypt/keyring.h"
@@ -78,7 +78,7 @@ class CacheLog final : public DurableLog {
   EntrySealer spill_sealer_{spill_keys_.get()};
   std::unique_ptr<storage::FileWriter> writer_;
   std::shared_ptr<const storage::FileReader> reader_;
-  ServiceThread spiller_;  // Starts when it is first needed.
+  runtime::Service spiller_{"kiwi-spill"};  // Starts when it is first needed.
 };
 
 }  // namespace kiwi::raft

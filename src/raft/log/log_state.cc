@@ -11,7 +11,9 @@
 namespace kiwi::raft {
 namespace {
 
-Status Invalid(std::string message) { return {StatusCode::kInvalidArgument, std::move(message)}; }
+Status InvalidWrite(std::string message) {
+  return {StatusCode::kInvalidArgument, std::move(message)};
+}
 
 constexpr uint64_t kPayloadBytesMax = std::numeric_limits<uint32_t>::max();
 static_assert(kPayloadBytesMax >= kEntryBytesMax);
@@ -36,8 +38,8 @@ Result<LogState::Plan> LogState::Check(const LogBatch& batch) const {
                                 entries.back().index, base));
     }
     if (entries.front().index > last + 1) {
-      return Invalid(fmt::format("entry {} leaves a gap after the log's last, {}",
-                                 entries.front().index, last));
+      return InvalidWrite(fmt::format("entry {} leaves a gap after the log's last, {}",
+                                      entries.front().index, last));
     }
     if (entries.front().index <= base) plan.skip = base + 1 - entries.front().index;
     const LogIndex first = entries.front().index + plan.skip;
@@ -45,15 +47,15 @@ Result<LogState::Plan> LogState::Check(const LogBatch& batch) const {
     for (size_t i = plan.skip; i < entries.size(); ++i) {
       const Entry& entry = entries[i];
       if (entry.index != first + (i - plan.skip)) {
-        return Invalid(
+        return InvalidWrite(
             fmt::format("entry {} stands where {} belongs", entry.index, first + (i - plan.skip)));
       }
       if (entry.term < last_term) {
-        return Invalid(fmt::format("entry {} has term {}, the one before it {}", entry.index,
-                                   entry.term, last_term));
+        return InvalidWrite(fmt::format("entry {} has term {}, the one before it {}", entry.index,
+                                        entry.term, last_term));
       }
       if (entry.bytes().size() > kPayloadBytesMax) {
-        return Invalid(fmt::format("entry {} has more than 4 GiB", entry.index));
+        return InvalidWrite(fmt::format("entry {} has more than 4 GiB", entry.index));
       }
       last_term = entry.term;
     }
@@ -62,8 +64,8 @@ Result<LogState::Plan> LogState::Check(const LogBatch& batch) const {
     last = entries.back().index;
   }
   if (batch.hard_state != nullptr && batch.hard_state->commit > last) {
-    return Invalid(fmt::format("commit {} lies beyond the log's last entry, {}",
-                               batch.hard_state->commit, last));
+    return InvalidWrite(fmt::format("commit {} lies beyond the log's last entry, {}",
+                                    batch.hard_state->commit, last));
   }
   return plan;
 }
@@ -89,12 +91,12 @@ void LogState::Apply(const LogBatch& batch, const Plan& plan) {
 Status LogState::CheckCreateSnapshot(const SnapshotMeta& meta) const {
   KIWI_RETURN_IF_ERROR(CheckNewer(meta));
   if (meta.index > last_index_) {
-    return Invalid(fmt::format("the snapshot at {} lies beyond the log's last entry, {}",
-                               meta.index, last_index_));
+    return InvalidWrite(fmt::format("the snapshot at {} lies beyond the log's last entry, {}",
+                                    meta.index, last_index_));
   }
   if (const Term term = *TermAt(meta.index); term != meta.term) {
-    return Invalid(fmt::format("the snapshot at {} has term {}, the entry there {}", meta.index,
-                               meta.term, term));
+    return InvalidWrite(fmt::format("the snapshot at {} has term {}, the entry there {}",
+                                    meta.index, meta.term, term));
   }
   return {};
 }

@@ -29,7 +29,7 @@ Status EmptyFirstBlock(storage::BlockFile* file) {
 
 SegmentPool::SegmentPool(storage::BlockFolder* folder, uint64_t file_bytes,
                          storage::FailureLatch* failures)
-    : folder_(*folder), failures_(*failures), file_bytes_(file_bytes), thread_([this] { Run(); }) {}
+    : folder_(*folder), failures_(*failures), file_bytes_(file_bytes) {}
 
 SegmentPool::~SegmentPool() {
   {
@@ -37,7 +37,7 @@ SegmentPool::~SegmentPool() {
     ending_ = true;
   }
   wanted_.NotifyAll();
-  thread_.join();
+  thread_.Stop();
 }
 
 void SegmentPool::Stop() {
@@ -50,13 +50,16 @@ void SegmentPool::Stop() {
   surplus_ = 0;
 }
 
-void SegmentPool::Start(std::vector<SegmentFile> free, uint64_t last_number) {
+Status SegmentPool::Start(std::vector<SegmentFile> free, uint64_t last_number) {
   MutexLock lock(mu_);
   free_.assign(std::make_move_iterator(free.begin()), std::make_move_iterator(free.end()));
   last_number_ = std::max(last_number_, last_number);
+  taken_ns_ = SystemClock().MonotonicNs();
+  grows_slowly_ = false;
   failure_ = {};
   stopped_ = false;
   wanted_.NotifyAll();
+  return thread_.StartLoop([this] { Run(); });
 }
 
 Result<SegmentFile> SegmentPool::Create(uint64_t number, uint64_t bytes,
@@ -84,7 +87,7 @@ Result<SegmentFile> SegmentPool::Take(uint64_t bytes) {
   MutexLock lock(mu_);
   ++taken_;
   const int64_t now_ns = SystemClock().MonotonicNs();
-  grows_quickly_ = now_ns - std::exchange(taken_ns_, now_ns) < kQuickNs;
+  grows_slowly_ = now_ns - std::exchange(taken_ns_, now_ns) >= kQuickNs;
   failure_ = {};  // Lets the background thread try again to create a file.
   wanted_.NotifyAll();
   if (free_.empty() && in_slow_io_) {  // The background thread is busy, so create a file here.
@@ -207,9 +210,9 @@ void SegmentPool::RemoveSurplus() {
 
 void SegmentPool::CreateSpare() {
   const uint64_t number = ++last_number_;
-  const auto blocks = grows_quickly_ ? storage::BlockFolder::Blocks::kReserved
-                                     : storage::BlockFolder::Blocks::kWritten;
-  in_slow_io_ = !grows_quickly_;
+  const auto blocks = grows_slowly_ ? storage::BlockFolder::Blocks::kWritten
+                                    : storage::BlockFolder::Blocks::kReserved;
+  in_slow_io_ = grows_slowly_;
   mu_.Unlock();
   Result<SegmentFile> file = Create(number, file_bytes_, blocks);
   mu_.Lock();

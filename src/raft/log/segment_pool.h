@@ -1,7 +1,8 @@
 // Supplies the files for the log's next segments, so that writes do not wait for them. Compacted
 // segments are reused, because their blocks are already allocated and written. A background thread
-// prepares new files, and syncs full segments. While the log grows quickly, new files are allocated
-// but not filled with zeros, because zeroing them would compete with the log for the disk.
+// prepares new files, and syncs full segments. New files are filled with zeros only once the log
+// has filled a segment slowly. Otherwise they are only allocated: zeroing would delay a start, or
+// compete with a quickly growing log for the disk.
 //
 // A free file has an empty first block, so its old content is never mistaken for a segment.
 #pragma once
@@ -10,10 +11,10 @@
 #include <deque>
 #include <memory>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "storage/fs/block_folder.h"
 #include "storage/fs/sectors.h"
@@ -40,7 +41,7 @@ class SegmentPool {
   // recovery can scan the folder. Start() resumes with the files in `free`, and gives new files
   // numbers above `last_number`.
   void Stop();
-  void Start(std::vector<SegmentFile> free, uint64_t last_number);
+  Status Start(std::vector<SegmentFile> free, uint64_t last_number);
   // Returns a file of at least this size: a free one if possible, and otherwise a new one.
   Result<SegmentFile> Take(uint64_t bytes);
   // Creates a new file of at least this size, even if free files are available.
@@ -85,12 +86,12 @@ class SegmentPool {
   bool stopped_ KIWI_GUARDED_BY(mu_) = true;
   bool busy_ KIWI_GUARDED_BY(mu_) = false;
   bool ending_ KIWI_GUARDED_BY(mu_) = false;
-  int64_t taken_ns_ KIWI_GUARDED_BY(mu_) = 0;  // time of the last Take
-  bool grows_quickly_ KIWI_GUARDED_BY(mu_) = false;
+  int64_t taken_ns_ KIWI_GUARDED_BY(mu_) = 0;  // time of the last Take or Start
+  bool grows_slowly_ KIWI_GUARDED_BY(mu_) = false;
   // True while the background thread is zeroing a new file, or syncing a full segment.
   bool in_slow_io_ KIWI_GUARDED_BY(mu_) = false;
   Status failure_ KIWI_GUARDED_BY(mu_);  // result of the last attempt to create a file
-  std::thread thread_;
+  runtime::Service thread_{"kiwi-segments"};
 };
 
 }  // namespace kiwi::raft

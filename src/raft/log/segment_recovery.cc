@@ -315,8 +315,8 @@ Status SegmentLog::ReadFolder(LogState* state) {
   if (found.chain.empty() && (resumes || options_.must_exist)) {
     return CorruptLog("all segments are missing, or have lost their headers");
   }
-  const auto take_file = [&] {
-    pool_.Start(std::move(found.free), found.last_file);
+  const auto take_file = [&]() -> Result<SegmentFile> {
+    KIWI_RETURN_IF_ERROR(pool_.Start(std::move(found.free), found.last_file));
     return pool_.Take(0);
   };
   // Rewrite needs a free file. Resume takes it before the replay, to fail early on a full disk.
@@ -464,8 +464,7 @@ Status SegmentLog::ReplaceFiles(const LogState& state, const std::vector<Entry>&
   KIWI_RETURN_IF_ERROR(folder_->Sync());
   // Restart the pool last, because a new spare file may need the disk space that the old files
   // used.
-  pool_.Start({}, 0);
-  return {};
+  return pool_.Start({}, 0);
 }
 
 Status SegmentLog::CopyEntries(uint64_t from, const SegmentRef& to, LogIndex first, LogIndex last,

@@ -9,7 +9,6 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "base/scheduler/worker_pool.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/entry_trace.h"
@@ -80,7 +79,7 @@ void ApplyScheduler::StopAfter(LogIndex last) {
 
 bool ApplyScheduler::Stopped() const {
   const LogIndex last = stop_after_.load();
-  if (last == kNoLimit || applying_.empty()) return false;
+  if (last == kNoLimit || applying_.empty() || mid_entry_) return false;
   // The log already names a staged snapshot, so the next start loads it.
   return applying_.front().stage != nullptr || applying_.front().entry.index > last;
 }
@@ -122,7 +121,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
 }
 
 bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
-  if (may_block == MayBlock::kNo && !committed.fast()) return false;
+  if (may_block == MayBlock::kNo && !committed.fast) return false;
   if (committed.stage != nullptr) {
     InstallSnapshot(committed.snapshot, *committed.stage);
     return true;
@@ -193,9 +192,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
 
 void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) {
   KIWI_DCHECK(meta.index >= parts_.applied->index(), "a snapshot never rolls the state back");
-  // Settle the forwarded writes first. The snapshot cannot contain later ones, such as the pops of
-  // the blocked clients that it wakes, so their outcome will be known.
-  parts_.proposer->OnInstallingSnapshot(meta.term);
+  parts_.proposer->OnInstallingSnapshot(meta);
   parts_.entry_clock->Observe(stage.clock());
   if (const Status status = parts_.machine->InstallSnapshot(stage); !status.ok()) {
     KIWI_LOG(kError,
@@ -335,15 +332,13 @@ void ApplyScheduler::RequestCheckpoint(MayBlock may_block) {
 }
 
 Status ApplyScheduler::WaitCheckpoint(const std::atomic<bool>& given_up) {
-  const scheduler::WorkerPool::LongWait wait;
   const uint64_t number = parts_.checkpoints->Request();
-  for (;;) {
-    // Do the applier's work here (finish any half-applied entry and begin the checkpoint), because
-    // this thread may be the only worker.
-    ApplyCommitted(MayBlock::kYes);
-    if (const std::optional<Status> result = parts_.checkpoints->Await(number, given_up))
-      return *result;
-  }
+  ApplyCommitted(MayBlock::kYes);  // Begins the checkpoint, unless another thread is applying.
+  std::optional<Status> result;
+  parts_.runtime->Never(&given_up).Block([&](runtime::Duration limit) {
+    return (result = parts_.checkpoints->Await(number, limit)).has_value();
+  });
+  return result.value_or(Status(StatusCode::kAborted, "the server is shutting down"));
 }
 
 }  // namespace kiwi::raft

@@ -17,6 +17,7 @@
 #include "base/function_ref.h"
 #include "base/metrics/histogram.h"
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
 #include "base/thread.h"
 #include "raft/node/checkpoint_scheduler.h"
 #include "raft/node/entry_clock.h"
@@ -41,6 +42,7 @@ class ApplyScheduler {
     CheckpointScheduler* checkpoints = nullptr;
     Proposer* proposer = nullptr;
     RaftDriver* driver = nullptr;
+    const runtime::Runtime* runtime = nullptr;
     std::function<void()> schedule_worker;  // Asks a worker to call ApplyCommitted soon.
     // Lets a log that is not on disk drop the entries up to the applied position. Does not block.
     std::function<void(const SnapshotMeta&)> release_log;

@@ -81,7 +81,7 @@ Status CheckpointScheduler::Start(Callbacks callbacks) {
     ended_ns_ = clock_->MonotonicNs();
     if (!options_.log_on_disk) drop_ns_ = 0;
   }
-  return StartThread("kiwi-checkpoint", &thread_, [this] { Thread(); });
+  return thread_.StartLoop([this] { Thread(); });
 }
 
 void CheckpointScheduler::Close() {
@@ -129,14 +129,14 @@ bool CheckpointScheduler::AwaitAtShutdown(int64_t deadline_ns, FunctionRef<bool(
 
 void CheckpointScheduler::Stop() {
   Close();
-  if (stopping_.exchange(true) || !thread_.joinable()) return;
+  if (stopping_.exchange(true) || !thread_.started()) return;
   // Cancelling loses nothing, because the log still holds every entry since the last checkpoint.
   machine_->CancelCheckpoint();
   {
     MutexLock lock(mu_);
     changed_.NotifyAll();
   }
-  thread_.join();
+  thread_.Stop();
 }
 
 void CheckpointScheduler::SetPolicy(const CheckpointPolicy& policy) {
@@ -281,12 +281,11 @@ void CheckpointScheduler::Tick() {
   requested_ = true;
 }
 
-std::optional<Status> CheckpointScheduler::Await(uint64_t number,
-                                                 const std::atomic<bool>& given_up) {
+std::optional<Status> CheckpointScheduler::Await(uint64_t number, runtime::Duration limit) {
   MutexLock lock(mu_);
+  if (done_ < number && !closed_) changed_.WaitFor(mu_, limit);
   if (done_ >= number) return status_;
-  if (closed_ || given_up) return Status(StatusCode::kAborted, "the server is shutting down");
-  changed_.WaitFor(mu_, kAwaitTimeout);
+  if (closed_) return Status(StatusCode::kAborted, "the server is shutting down");
   return std::nullopt;
 }
 

@@ -17,11 +17,12 @@
 #include <limits>
 #include <optional>
 #include <string_view>
-#include <thread>
 
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "base/thread.h"
 #include "raft/core/types.h"
@@ -149,10 +150,9 @@ class CheckpointScheduler {
   // backoff has passed. Call this a few times a second, because both can happen without a new
   // entry.
   void Tick() KIWI_EXCLUDES(mu_);
-  // Waits briefly for checkpoint `number`. Returns its result, or nullopt if it is not done yet.
-  // Returns kAborted after Close, or if `given_up` is set.
-  std::optional<Status> Await(uint64_t number, const std::atomic<bool>& given_up)
-      KIWI_EXCLUDES(mu_);
+  // Waits up to `limit` for checkpoint `number`. Returns its result, or nullopt if it is not done
+  // yet. Returns kAborted after Close.
+  std::optional<Status> Await(uint64_t number, runtime::Duration limit) KIWI_EXCLUDES(mu_);
   Stats stats() const KIWI_EXCLUDES(mu_);
 
   // Call whenever the size of the log changes.
@@ -248,7 +248,7 @@ class CheckpointScheduler {
   std::optional<LogIndex> scratch_index_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> drop_ns_ KIWI_GUARDED_BY(mu_);
 
-  std::thread thread_;
+  runtime::Service thread_{"kiwi-checkpoint"};
 };
 
 }  // namespace kiwi::raft

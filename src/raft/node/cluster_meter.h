@@ -12,7 +12,7 @@
 
 namespace kiwi::raft {
 
-inline constexpr size_t kMessageTypes = static_cast<size_t>(MessageType::kDiverged) + 1;
+inline constexpr size_t kMessageTypes = static_cast<size_t>(kLastMessageType) + 1;
 
 struct ClusterStats {
   uint64_t elections_begun = 0;
@@ -30,6 +30,8 @@ struct ClusterStats {
   metrics::HistogramSum apply;       // time to apply a non-empty entry
   // Per follower: time from the creation of an entry to its acknowledgement.
   std::map<NodeId, metrics::HistogramSum> replication;
+  int64_t lease_held_ns = 0;  // See HoldMonitor.
+  uint64_t lease_backoffs = 0;
 };
 
 // Collects the ClusterStats of one node. Guarded by RaftDriver's lock.

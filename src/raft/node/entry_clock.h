@@ -4,8 +4,9 @@
 // read has applied the same entry.
 //
 // Between entries, the clock advances with the nodes' monotonic clocks. The leader broadcasts its
-// time, and the next leader continues from there. After all nodes were stopped, the clock advances
-// by as much as the wall clock has since the last entry, and never goes back.
+// time, and the next leader continues from there, or from the time of its voters if it has just
+// started. After all nodes were stopped, the clock advances by as much as the wall clock has since
+// the last entry, and never goes back.
 //
 // Wall clocks may be wrong, and may be corrected. So each entry also holds the offset between its
 // timestamp and the leader's wall clock. Setting a wall clock changes only this offset: relative
@@ -51,17 +52,16 @@ class EntryClock final : public Clock {
   // Returns the cluster's Unix time, which follows the leader's wall clock.
   int64_t UnixUs() { return WallUs() + applied().unix_offset_ms * 1000; }
 
-  // Returns false until this node has led or has heard a leader's time. It follows its own wall
+  // Returns false until this node has led or has heard another node's time. It follows its own wall
   // clock until then.
   bool synchronized() const { return base_us_.load(std::memory_order_acquire) != kUnknown; }
 
-  // Adjusts the clock to a time that the leader has just sent. A leader also calls this when it
-  // broadcasts its time.
+  // Adjusts the clock to a time that the leader has just sent.
   //
   // If this clock is behind, it jumps forward. If it is ahead, because of network delay or drift,
   // it moves back by at most half of the time since the last call, so it converges without a large
-  // jump. The unit is microseconds, because rounding to milliseconds would set the leader's own
-  // clock back by half a millisecond per call.
+  // jump. The unit is microseconds, because rounding to milliseconds would set this clock back by
+  // half a millisecond on average.
   void Heard(int64_t leader_us) KIWI_EXCLUDES(heard_mu_) {
     MutexLock lock(heard_mu_);
     const int64_t now_us = MonotonicUs();
@@ -71,6 +71,17 @@ class EntryClock final : public Clock {
     heard_at_us_ = now_us;
     base_us_.store(known == kUnknown ? told : std::max(told, known - back_max),
                    std::memory_order_release);
+  }
+
+  // Returns the time for a leader to broadcast. Like Heard, this counts as an adjustment, but it
+  // never moves the clock back, however long the thread is interrupted between its readings.
+  int64_t Announce() KIWI_EXCLUDES(heard_mu_) {
+    MutexLock lock(heard_mu_);
+    const int64_t leader_us = WallUs();
+    heard_at_us_ = MonotonicUs();
+    const int64_t known = base_us_.load(std::memory_order_relaxed);
+    base_us_.store(std::max(leader_us - heard_at_us_, known), std::memory_order_release);
+    return leader_us;
   }
 
   // Prepares Stamp to continue from the applied time. Call once this node leads and has applied all

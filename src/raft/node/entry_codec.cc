@@ -41,13 +41,11 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
   });
 }
 
-// The command's name, _void, is stored in logs and so cannot change.
 std::string EncodePoisonSkip(std::string_view position, bool drops_later) {
-  std::vector<std::string_view> args = {"_void", position};
+  std::vector<std::string_view> args = {"_skip-poison", position};
   if (drops_later) args.insert(args.begin() + 1, "from");
   std::string data;
-  AppendEnvelope({.feature_level = drops_later ? kPoisonDropLevel : kBaseFeatureLevel, .time = {}},
-                 &data);
+  AppendEnvelope({.time = {}}, &data);
   AppendCommand(/*db=*/0, args, &data);
   return data;
 }
@@ -93,11 +91,15 @@ std::optional<PoisonSkip> ReadPoisonSkip(const Entry& entry) {
 
 void AppendEnvelope(const Envelope& envelope, std::string* out) {
   const bool traced = !envelope.traces.empty();
-  out->push_back(static_cast<char>(traced ? kTracedEnvelope : kPlainEnvelope));
+  const bool has_stripes = envelope.stripes != kEveryStripe;
+  out->push_back(static_cast<char>((traced ? kTracedEnvelope : kPlainEnvelope) |
+                                   (envelope.fast ? kFastBit : 0) |
+                                   (has_stripes ? kStripesBit : 0)));
   PutVarint(out, envelope.feature_level);
   PutFixed(out, envelope.time.now_ms);
   PutVarint(out, ZigZag(envelope.time.unix_offset_ms));
   PutFixed(out, envelope.seed);
+  if (has_stripes) PutVarint(out, envelope.stripes);
   if (!traced) return;
   PutVarint(out, envelope.traces.size());
   for (const EntryTrace& trace : envelope.traces) {
@@ -108,21 +110,33 @@ void AppendEnvelope(const Envelope& envelope, std::string* out) {
 
 Status ReadEnvelope(std::string_view* in, Envelope* envelope) {
   if (in->empty()) return {StatusCode::kSerialization, "log entry without an envelope"};
-  const auto version = static_cast<uint8_t>(in->front());
+  const auto head = static_cast<uint8_t>(in->front());
+  const int version = head & kVersionBits;
   if (version != kPlainEnvelope && version != kTracedEnvelope) {
-    return {StatusCode::kSerialization, "log entry of format " + std::to_string(version) +
+    return {StatusCode::kSerialization, "log entry of format " + std::to_string(head) +
                                             "; this build reads formats up to " +
                                             std::to_string(kTracedEnvelope)};
   }
   in->remove_prefix(1);
+  envelope->fast = (head & kFastBit) != 0;
+  envelope->stripes = kEveryStripe;
   uint64_t unix_offset = 0;
   if (!GetVarint(in, &envelope->feature_level) || !GetFixed(in, &envelope->time.now_ms) ||
       !GetVarint(in, &unix_offset) || !GetFixed(in, &envelope->seed) ||
+      ((head & kStripesBit) != 0 && !GetVarint(in, &envelope->stripes)) ||
       (version == kTracedEnvelope && !ReadTraces(in, &envelope->traces))) {
     return {StatusCode::kSerialization, "log entry with a truncated envelope"};
   }
   envelope->time.unix_offset_ms = UnZigZag(unix_offset);
   return {};
+}
+
+Envelope EnvelopeOf(const Entry& entry) {
+  std::string_view in = entry.bytes();
+  Envelope envelope;
+  if (entry.type != EntryType::kNormal || in.empty() || !ReadEnvelope(&in, &envelope).ok())
+    return {};
+  return envelope;
 }
 
 void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out) {
@@ -136,8 +150,13 @@ void AppendCommand(uint64_t db, ArgSpan args, std::string* out) {
   AppendCommandBody(db, args, out);
 }
 
-void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices) {
-  out->push_back(static_cast<char>(RecordKind::kCommand));
+void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices, Waiter waiter) {
+  const auto kind = static_cast<uint8_t>(RecordKind::kCommand);
+  out->push_back(static_cast<char>(waiter.id != 0 ? kind | kWaiterBit : kind));
+  if (waiter.id != 0) {
+    PutVarint(out, waiter.id);
+    PutVarint(out, waiter.timeout_ms);
+  }
   PutVarint(out, db);
   PutVarint(out, args.size());
   for (const std::string_view arg : args) {
@@ -217,12 +236,11 @@ bool RecordReader::Next(std::string_view* in) {
   if (in->empty() || !status_.ok()) return false;
   const auto kind = static_cast<uint8_t>(in->front());
   in->remove_prefix(1);
-  if ((kind & kSessionBit) != 0) {  // Sessions are reserved for later builds; skip their fields.
-    uint64_t session = 0;
-    uint64_t sequence = 0;
-    if (!GetVarint(in, &session) || !GetVarint(in, &sequence)) return Damaged("session");
-  }
-  kind_ = static_cast<RecordKind>(kind & ~kSessionBit);
+  Waiter& waiter = command_.waiter = {};
+  if ((kind & kWaiterBit) != 0 &&
+      (!GetVarint(in, &waiter.id) || !GetVarint(in, &waiter.timeout_ms)))
+    return Damaged("waiter");
+  kind_ = static_cast<RecordKind>(kind & ~kWaiterBit);
   switch (kind_) {
     case RecordKind::kCommand:
       return ReadCommandBody(in, &command_) || Damaged("command");

@@ -1,11 +1,11 @@
 // Defines the content of a normal log entry: an envelope, followed by records of client commands.
-// docs/formats.md describes the format. Its first byte is the version, and later builds can read
-// all earlier versions.
+// docs/formats.md describes the format. Its first byte is the version.
 //
 //   envelope = version u8 · feature level varint · time ms fixed64 · unix offset ms zigzag varint ·
-//              seed fixed64 · [traces, if the version is kTracedEnvelope] · records
+//              seed fixed64 · [stripes varint, if the version has kStripesBit] ·
+//              [traces, if the version is kTracedEnvelope] · records
 //   traces   = count varint · (node varint · id length-prefixed)*
-//   record   = kind u8 · [session varint · sequence varint, if kind has kSessionBit] · body
+//   record   = kind u8 · [waiter varint · timeout ms varint, if kind has kWaiterBit] · body
 //     kCommand:     db varint · argument count varint · arguments, each length-prefixed
 //     kTransaction: watches (count, each: db · log index varint · flags u8 · key) ·
 //                   command count varint · commands, each like kCommand's body
@@ -31,6 +31,15 @@ namespace kiwi::raft {
 
 inline constexpr uint8_t kPlainEnvelope = 1;
 inline constexpr uint8_t kTracedEnvelope = 2;
+// Flags in the version's byte.
+inline constexpr uint8_t kFastBit = 0x10;
+inline constexpr uint8_t kStripesBit = 0x20;
+inline constexpr uint8_t kVersionBits = 0xff & ~(kFastBit | kStripesBit);
+
+// One bit for each of the 64 stripes into which the state machine divides its keys.
+using Stripes = uint64_t;
+// Also stands for a change of anything but keys, such as a user or a setting.
+inline constexpr Stripes kEveryStripe = ~Stripes{0};
 
 // The time at which an entry's commands run (entry_clock.h).
 struct EntryTime {
@@ -54,24 +63,37 @@ struct Envelope {
   EntryTime time;                       // when the leader built the entry
   uint64_t seed = 0;                    // for all random choices during apply
   std::vector<EntryTrace> traces = {};  // ids point into the entry
+  // These two spare a follower a scan of the records, and have no effect on the state.
+  Stripes stripes = kEveryStripe;  // the stripes that the records lock
+  bool fast = false;               // A follower's net loop may apply the entry.
 };
 
 void AppendEnvelope(const Envelope& envelope, std::string* out);
 // Decodes the envelope, and advances `in` to the first record. Returns kSerialization if this build
 // does not know the version, or the envelope is truncated.
 Status ReadEnvelope(std::string_view* in, Envelope* envelope);
+// Returns the default envelope for an entry that has none, or an unreadable one.
+Envelope EnvelopeOf(const Entry& entry);
 // Returns true if a request in the entry is traced. Reads only one byte.
 inline bool IsTraced(const Entry& entry) {
   return entry.type == EntryType::kNormal && !entry.bytes().empty() &&
-         static_cast<uint8_t>(entry.bytes().front()) == kTracedEnvelope;
+         (static_cast<uint8_t>(entry.bytes().front()) & kVersionBits) == kTracedEnvelope;
 }
 
 enum class RecordKind : uint8_t { kCommand = 1, kTransaction = 2, kOrigin = 3, kGuard = 4 };
-inline constexpr uint8_t kSessionBit = 0x80;
+inline constexpr uint8_t kWaiterBit = 0x80;
 
 using ArgSpan = std::span<const std::string_view>;
 
+// The client behind a blocking pop. It has no effect on the state: the nodes use it to take turns
+// (request/blocking.h).
+struct Waiter {
+  uint64_t id = 0;          // The client's id; 0 for any other command.
+  uint64_t timeout_ms = 0;  // How much longer it waits; 0: forever.
+};
+
 struct CommandRecord {
+  Waiter waiter;
   uint64_t db = 0;
   std::vector<std::string_view> args;  // at least one
 };
@@ -116,7 +138,8 @@ void SealGuard(std::string* records, size_t spliced_bytes = 0);
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out);
 // Appends a command whose large arguments are not copied, but added to `splices`. Those arguments
 // must outlive the splices.
-void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices);
+void AppendCommand(uint64_t db, ArgSpan args, std::string* out, Splices* splices,
+                   Waiter waiter = {});
 void AppendOrigin(const Origin& origin, std::string* out);
 
 // Starts a kTransaction with its watches. Exactly command_count calls of AppendCommandBody must
@@ -144,13 +167,9 @@ struct PoisonSkip {
   friend bool operator==(const PoisonSkip&, const PoisonSkip&) = default;
 };
 
-// From this feature level on, a skip entry can drop the records between the poison record and
-// itself.
-inline constexpr uint64_t kPoisonDropLevel = 2;
-
-// Returns the payload of an entry that makes all nodes skip the poison record at `position`.
-// `drops_later` needs kPoisonDropLevel. The entry has no timestamp, because the leader has not
-// applied the preceding entries.
+// Returns the payload of an entry that makes all nodes skip the poison record at `position`. With
+// `drops_later`, they also drop the records of clients between that record and this entry. The
+// entry has no timestamp, because the leader has not applied the preceding entries.
 Payload MakePoisonSkip(RecordPosition position, bool drops_later = false);
 // Returns what `entry` tells all nodes to skip, or nullopt if it is not a skip entry.
 std::optional<PoisonSkip> ReadPoisonSkip(const Entry& entry);

@@ -11,17 +11,18 @@ namespace kiwi::raft {
 namespace {
 
 // Wire format of forwarded proposals and of the leader's answer; see docs/formats.md.
-constexpr uint8_t kFormat = 2;
+constexpr uint8_t kFormat = 3;
 constexpr uint8_t kPriorityMask = 3;
 constexpr uint8_t kSlow = 4;
 constexpr uint8_t kTraced = 8;
 constexpr uint8_t kBulk = 16;
+constexpr uint8_t kHasStripes = 32;
 constexpr uint64_t kGrowthMax = uint64_t{1} << 50;
-constexpr size_t kHeadBytesMax = 9 + kMaxVarint64Bytes;
+constexpr size_t kHeadBytesMax = 9 + 2 * kMaxVarint64Bytes;
 // A refusal with this sequence number means that the leader could not identify all refused
 // proposals.
 constexpr uint64_t kUnnamed = 0;
-constexpr size_t kProposalHeadBytesMax = 4 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
+constexpr size_t kProposalHeadBytesMax = 5 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
 static_assert(kProposalHeadBytesMax <= kProposalOverhead);
 
 void AppendHead(uint64_t run_id, std::string* out) {
@@ -44,6 +45,7 @@ struct ForwardedProposal {
   uint64_t sequence = 0;
   uint8_t flags = 0;
   uint64_t growth = 0;
+  Stripes stripes = kEveryStripe;
   std::string_view trace;
   std::string_view records;
 };
@@ -51,13 +53,14 @@ struct ForwardedProposal {
 bool ReadProposal(std::string_view* in, ForwardedProposal* proposal) {
   return GetVarint(in, &proposal->sequence) && proposal->sequence != kUnnamed &&
          GetFixed(in, &proposal->flags) && GetVarint(in, &proposal->growth) &&
+         ((proposal->flags & kHasStripes) == 0 || GetVarint(in, &proposal->stripes)) &&
          ((proposal->flags & kTraced) == 0 || GetLengthPrefixed(in, &proposal->trace)) &&
          GetLengthPrefixed(in, &proposal->records);
 }
 
 }  // namespace
 
-std::string EncodeForward(uint64_t run_id, Term term,
+std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
                           std::span<const SequencedProposal> proposals) {
   size_t bytes = kHeadBytesMax;
   for (const auto& [sequence, proposal] : proposals)
@@ -66,14 +69,17 @@ std::string EncodeForward(uint64_t run_id, Term term,
   message.reserve(bytes);
   AppendHead(run_id, &message);
   PutVarint(&message, term);
+  PutVarint(&message, commit);
   for (const auto& [sequence, proposal] : proposals) {
     PutVarint(&message, sequence);
     const auto priority = static_cast<uint8_t>(proposal->priority());
     const std::string_view trace = proposal->trace().id;
-    message.push_back(static_cast<char>(priority | (proposal->slow() ? kSlow : 0) |
-                                        (trace.empty() ? 0 : kTraced) |
-                                        (proposal->bulk() ? kBulk : 0)));
+    const Stripes stripes = proposal->stripes();
+    message.push_back(static_cast<char>(
+        priority | (proposal->slow() ? kSlow : 0) | (trace.empty() ? 0 : kTraced) |
+        (proposal->bulk() ? kBulk : 0) | (stripes == kEveryStripe ? 0 : kHasStripes)));
     PutVarint(&message, proposal->growth());
+    if (stripes != kEveryStripe) PutVarint(&message, stripes);
     if (!trace.empty()) PutLengthPrefixed(&message, trace);
     PutVarint(&message, proposal->record_bytes());
     proposal->AppendRecords(&message);
@@ -91,7 +97,7 @@ ForwardAnswer DecodeForwardAnswer(std::string_view answer, uint64_t run_id) {
     const bool readable = GetVarint(&answer, &sequence) && GetFixed(&answer, &code);
     const auto error = static_cast<ProposalError>(code);
     decoded.incomplete = !readable || sequence == kUnnamed || error == ProposalError::kUnknown ||
-                         error > ProposalError::kOutOfMemory;
+                         error > ProposalError::kBehind;
     if (!decoded.incomplete) decoded.refusals.push_back({sequence, error});
   }
   return decoded;
@@ -104,7 +110,10 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
   std::string_view message = *shared;
   uint64_t run_id = 0;
   Term term = 0;
-  if (!ReadHead(&message, &run_id) || !GetVarint(&message, &term) || term == 0) return damaged;
+  LogIndex commit = 0;
+  if (!ReadHead(&message, &run_id) || !GetVarint(&message, &term) || term == 0 ||
+      !GetVarint(&message, &commit))
+    return damaged;
   std::vector<std::unique_ptr<RemoteProposal>> read;
   while (!message.empty()) {
     std::unique_ptr<RemoteProposal> proposal(new RemoteProposal);
@@ -129,10 +138,12 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
         .node = from, .run_id = run_id, .sequence = head.sequence, .length = head.records.size()};
     AppendOrigin(proposal->origin_, &proposal->origin_record_);
     proposal->term_ = term;
+    proposal->commit_ = commit;
     proposal->message_ = shared;
     proposal->records_ = head.records;
     proposal->trace_ = head.trace;
     proposal->growth_ = head.growth;
+    proposal->stripes_ = head.stripes;
     proposal->priority_ = static_cast<scheduler::Priority>(head.flags & kPriorityMask);
     proposal->slow_ = (head.flags & kSlow) != 0;
     proposal->bulk_ = (head.flags & kBulk) != 0;
@@ -151,7 +162,8 @@ std::string RemoteProposal::RefusalOf(std::string_view message) {
   bool readable = ReadHead(&message, &run_id);
   AppendHead(readable ? run_id : 0, &answer);
   Term term = 0;
-  readable = readable && GetVarint(&message, &term);
+  LogIndex commit = 0;
+  readable = readable && GetVarint(&message, &term) && GetVarint(&message, &commit);
   while (readable && !message.empty()) {
     ForwardedProposal head;
     readable = ReadProposal(&message, &head);

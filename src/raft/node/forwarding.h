@@ -32,8 +32,10 @@ class ForwardedProposals {
   virtual Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) = 0;
 };
 
-// Returns the message that forwards `proposals` to the leader of `term`.
-std::string EncodeForward(uint64_t run_id, Term term, std::span<const SequencedProposal> proposals);
+// Returns the message that forwards `proposals` to the leader of `term`. `commit` is this node's
+// commit index.
+std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
+                          std::span<const SequencedProposal> proposals);
 
 struct ForwardAnswer {
   struct Refusal {
@@ -77,8 +79,10 @@ class RemoteProposal final : public Proposal {
   std::string_view origin_record() const override { return origin_record_; }
   scheduler::Priority priority() const override { return priority_; }
   bool slow() const override { return slow_; }
+  Stripes stripes() const override { return stripes_; }
   bool bulk() const override { return bulk_; }
   Term remote_term() const override { return term_; }
+  std::pair<NodeId, LogIndex> remote_sender() const override { return {origin_.node, commit_}; }
   bool WantsRetry() const override { return false; }
   EntryTrace trace() const override { return {.node = origin_.node, .id = trace_}; }
   void Release() override;
@@ -96,7 +100,9 @@ class RemoteProposal final : public Proposal {
   scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool slow_ = false;
   bool bulk_ = false;
+  Stripes stripes_ = kEveryStripe;
   Term term_ = 0;
+  LogIndex commit_ = 0;
   Origin origin_;
   Answer answer_;
   Status validity_;

@@ -1,13 +1,12 @@
 #include "raft/node/handover.h"
 
 #include <algorithm>
-#include <chrono>
 #include <memory>
 #include <string>
-#include <thread>
 #include <utility>
 
 #include "base/log.h"
+#include "base/runtime/runtime.h"
 
 namespace kiwi::raft {
 
@@ -52,12 +51,16 @@ struct Matches {
   LogIndex best_match = 0;
 };
 
+bool MayTakeOver(const Core::PeerProgress& peer) {
+  return !peer.learner && peer.recently_active && !peer.unreachable;
+}
+
 Matches MatchesOf(const Core& core) {
   Matches matches;
   for (const Core::PeerProgress& peer : core.GetProgress()) {
     if (peer.id == core.id()) {
       matches.own_match = peer.match;
-    } else if (!peer.learner && peer.recently_active &&
+    } else if (MayTakeOver(peer) &&
                (matches.best_voter == kNoNode || peer.match > matches.best_match)) {
       matches.best_voter = peer.id;
       matches.best_match = peer.match;
@@ -78,10 +81,21 @@ Status Handover::Transfer(NodeId target) {
 }
 
 void Handover::StepDown(int64_t timeout_ms) {
-  if (!leads() || !Transfer(kNoNode).ok()) return;
-  const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * 1'000'000;
-  while (leads() && clock_->MonotonicNs() < deadline_ns)
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  NodeId target = kNoNode;
+  // The target may be stopping too, as when a whole cluster shuts down.
+  const auto keep_or_replace_target = [&target](Core& core) {
+    for (const Core::PeerProgress& peer : core.GetProgress()) {
+      if (peer.id == target && MayTakeOver(peer)) return;
+    }
+    target = MatchesOf(core).best_voter;
+    if (target != kNoNode) (void)core.TransferLeadership(target);
+  };
+  const bool ended = runtime::System().After(timeout_ms * 1ms).Poll([&] {
+    if (!leads()) return true;
+    driver_->Update(keep_or_replace_target);
+    return target == kNoNode;
+  });
+  if (!ended) KIWI_LOG(kWarn, "no other node took over the leadership in time target={}", target);
 }
 
 void Handover::Tick(bool short_of_space) {

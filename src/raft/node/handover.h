@@ -63,8 +63,8 @@ class Handover {
   // Starts a leadership transfer to `target`. If `target` is kNoNode, picks the voter with the
   // longest log. Thread-safe.
   Status Transfer(NodeId target);
-  // If this node is the leader, starts a leadership transfer and waits up to `timeout_ms` for it to
-  // complete. Thread-safe.
+  // If this node is the leader, transfers the leadership and waits up to `timeout_ms` for that.
+  // Returns as soon as no other voter is reachable. Thread-safe.
   void StepDown(int64_t timeout_ms);
   // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk
   // counts only as slow, because the peers' disks may be just as full. Tick thread only.

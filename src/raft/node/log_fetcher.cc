@@ -27,10 +27,10 @@ Result<std::vector<Entry>> BusyIsIo(Result<std::vector<Entry>> entries) {
 
 }  // namespace
 
-Status LogFetcher::Start(std::function<void()> fetched) {
-  fetched_ = std::move(fetched);
+Status LogFetcher::Start(const std::function<void()>& fetched) {
+  fetched_ = fetched;
   running_ = true;
-  return thread_.Start("kiwi-log-read");
+  return thread_.Start();
 }
 
 void LogFetcher::Stop() {

@@ -13,7 +13,7 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/thread.h"
+#include "base/runtime/service.h"
 #include "raft/core/storage.h"
 
 namespace kiwi::raft {
@@ -26,7 +26,7 @@ class LogFetcher final : public LogReader {
   // Starts the fetcher's thread. From now on, Entries returns kBusy for a slow read; the thread
   // performs that read and then calls `fetched`. The entries are kept only while `fetched` runs, so
   // the core must request them again from within that callback.
-  Status Start(std::function<void()> fetched);
+  Status Start(const std::function<void()>& fetched);
   // Stops the fetcher's thread. Afterwards `fetched` is not called, and slow reads block their
   // caller.
   void Stop();
@@ -67,7 +67,8 @@ class LogFetcher final : public LogReader {
   mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0: none
   mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
   mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);
-  mutable ServiceThread thread_;  // Declared last, because its tasks use the other fields.
+  mutable runtime::Service thread_{
+      "kiwi-log-read"};  // Declared last, because its tasks use the other fields.
 };
 
 }  // namespace kiwi::raft

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/process.h"
+#include "base/runtime/runtime.h"
 #include "base/thread.h"
 #include "raft/node/entry_trace.h"
 
@@ -24,11 +25,11 @@ constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
 // A larger write takes time by its size rather than by its sync. A delay would then save little,
 // and would keep the disk idle while the clients send.
 constexpr uint64_t kGroupCommitBytesMax = 64 << 10;
-constexpr int64_t kRepairWaitNs = 3'000'000'000;
+constexpr auto kRepairWait = 3s;
 // A compaction that takes this long logs a warning, because it blocks writes.
 constexpr int64_t kLongCompactionNs = 1'000'000'000;
 constexpr int64_t kHoldLogIntervalMs = 10'000;
-constexpr auto kPollInterval = std::chrono::milliseconds(1);
+constexpr uint64_t kSilentVoterHoldMs = 60'000;
 
 // Returns the real time since `ticks`. Waits do not use the injected Clock, which may stand still
 // in tests.
@@ -36,21 +37,21 @@ int64_t NsSince(uint64_t ticks) { return static_cast<int64_t>(Ticks::ToNs(ticks,
 
 }  // namespace
 
-Status LogPersister::Start(const Peers* peers) {
+Status LogPersister::Start(Peers* peers) {
   peers_ = peers;
   parts_.writer->NoteSynced(parts_.log->LastIndex());  // Opening the log has synced it.
-  return StartThread("kiwi-log", &thread_, [this] { Run(); });
+  return thread_.StartLoop([this] { Run(); });
 }
 
 void LogPersister::Stop() {
-  if (!thread_.joinable()) return;
+  if (!thread_.started() || thread_.stopping()) return;
   parts_.writer->Wake();
-  thread_.join();
+  thread_.Stop();
   // Write the remaining work. The last Acquire is never released, so that no other thread can write
   // after Stop.
   while (!has_failed_work_.load()) {
     if (!parts_.writer->Acquire()) {
-      std::this_thread::sleep_for(kPollInterval);
+      runtime::Pause(1ms);
     } else if (!parts_.driver->storage_failed() && HasWork()) {
       Drive(Owner::kLifecycle);
     } else {
@@ -59,13 +60,28 @@ void LogPersister::Stop() {
   }
 }
 
+void LogPersister::Defer(PendingActions actions) {
+  if (std::exchange(actions.wake_log, false)) write_deferred_ = true;
+  if (actions.apply_is_fast && std::exchange(actions.apply, false)) apply_deferred_ = true;
+  parts_.driver->Dispatch(actions);
+}
+
 void LogPersister::Kick(MayBlock may_block) {
-  if (!parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
-  if (parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) return Wake();
-  // If another thread owns the log, leave the proposals to it: it checks the queue again after
-  // releasing the log.
-  if (!parts_.writer->Acquire()) return;
-  Drive(Owner::kProposer);
+  const auto take = [](std::atomic<bool>& flag) { return flag.load() && flag.exchange(false); };
+  bool applies = take(apply_deferred_);
+  if (take(write_deferred_) || parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) {
+    const bool batches_only =
+        peers_ != nullptr && options_.log_on_disk && may_block == MayBlock::kNo;
+    if (!batches_only && parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) {
+      Wake();
+    } else if (parts_.writer->Acquire()) {
+      // If another thread owns the log, it looks for work again after releasing it.
+      Drive(batches_only ? Owner::kBatcher : Owner::kProposer);
+      applies = applies || !batches_only;
+    }
+  }
+  if (!applies) return;
+  if (peers_ != nullptr) peers_->Flush();  // The peers work while this node applies.
   parts_.applier->ApplyCommitted(may_block);
 }
 
@@ -121,19 +137,22 @@ void LogPersister::Drive(Owner owner) {
   LogWriter& writer = *parts_.writer;
   const bool by_proposer = owner == Owner::kProposer;
   const bool on_log_thread = owner == Owner::kLogThread;
-  RaftDriver::WorkLimits limits{.inline_caller = by_proposer || owner == Owner::kCheckpointThread,
+  const bool by_batcher = owner == Owner::kBatcher;
+  RaftDriver::WorkLimits limits{.inline_caller = !on_log_thread && owner != Owner::kLifecycle,
                                 .caller_applies = by_proposer || owner == Owner::kLifecycle};
   int64_t writes_left = std::numeric_limits<int64_t>::max();
   if (limits.inline_caller) writes_left = by_proposer ? kWritesByProposer : 1;
+  if (by_batcher) writes_left = 0;
   const int64_t turn_end_ns = on_log_thread ? parts_.clock->MonotonicNs() + kTurnNs : 0;
 
   for (;;) {
-    if (!by_proposer || CompactsWithoutBlocking()) Compact();
+    if ((!by_proposer && !by_batcher) || CompactsWithoutBlocking()) Compact();
     if (parts_.driver->storage_failed()) return writer.Release();
     if (repair_waits_.load(std::memory_order_relaxed)) return writer.Release();
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
     limits.any_work = !turn_over && !(by_proposer && compaction_due_.load());
     limits.writes = writes_left > 0;
+    limits.batches = limits.writes || by_batcher;
     std::optional<LogWork> work = parts_.driver->TakeLogWork(limits);
 
     if (!work || work->empty()) {
@@ -145,7 +164,7 @@ void LogPersister::Drive(Owner owner) {
     }
     const bool sync = writer.mode() == FsyncMode::kAlways || work->must_sync;
     const uint64_t bytes = work->entry_bytes();
-    if (!Write(std::move(*work), sync)) return;
+    if (!Write(std::move(*work), sync, limits.caller_applies)) return;
     --writes_left;
     if (!sync || writer.quick()) continue;
     // The sync was slow, so an inline caller stops here and leaves further writes to the log
@@ -155,7 +174,7 @@ void LogPersister::Drive(Owner owner) {
   }
 }
 
-bool LogPersister::Write(LogWork work, bool sync) {
+bool LogPersister::Write(LogWork work, bool sync, bool caller_applies) {
   if (work.snapshot) {  // The snapshot supersedes a checkpoint that awaits compaction.
     MutexLock lock(mu_);
     compact_to_.reset();
@@ -164,7 +183,7 @@ bool LogPersister::Write(LogWork work, bool sync) {
   }
   const Status status = work.persists() ? parts_.writer->Write(work, sync) : Status();
   if (status.ok()) {
-    OnPersisted(std::move(work));
+    OnPersisted(std::move(work), caller_applies);
   } else {
     failed_work_ = std::move(work);
     has_failed_work_.store(true);
@@ -173,13 +192,13 @@ bool LogPersister::Write(LogWork work, bool sync) {
   return status.ok();
 }
 
-void LogPersister::OnPersisted(LogWork work) {
+void LogPersister::OnPersisted(LogWork work, bool caller_applies) {
   for (const Entry& entry : work.entries) {
     if (IsTraced(entry)) [[unlikely]]
       LogTraced(entry, "entry written to the log");
   }
   appended_bytes_.store(appended_bytes() + work.entry_bytes(), std::memory_order_relaxed);
-  parts_.driver->OnPersisted(std::move(work));
+  parts_.driver->OnPersisted(std::move(work), caller_applies);
   NoteLogSize();
   if (options_.log_on_disk && parts_.checkpoints->log_full() && !parts_.checkpoints->failed())
     parts_.applier->RequestCheckpoint(MayBlock::kNo);
@@ -209,7 +228,7 @@ void LogPersister::AwaitSynced(LogIndex index) {
            parts_.driver->stopping();
   };
   if (!done()) parts_.writer->SyncNow();
-  while (!done()) std::this_thread::sleep_for(kPollInterval);
+  runtime::System().Never().Poll(done);
 }
 
 Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) {
@@ -263,8 +282,14 @@ std::vector<LogPersister::Hold> LogPersister::FindHolds() const {
   };
   hold(peers_->WantedLogEnd());
   parts_.driver->Inspect([&](const Core& core, const Membership&) {
+    // A log on disk reaches back to the last checkpoint anyway.
+    const bool for_failover = !options_.log_on_disk;
+    if (for_failover && core.role() != Role::kLeader) hold(core.leader_compacted());
     for (const Core::PeerProgress& peer : core.GetProgress()) {
-      if (!peer.recently_active) continue;
+      const bool may_return = for_failover && !peer.learner && peer.silent_ms < kSilentVoterHoldMs;
+      if (!peer.recently_active && !may_return) continue;
+      // A new leader does not know yet how far behind the peer is.
+      if (for_failover && peer.match == 0) hold(core.leader_compacted());
       // `match` is outdated from the start of a snapshot until the peer has acknowledged it.
       hold(in_log(peer.match) ? peer.match : std::max(peer.pending_snapshot, peer.next - 1));
     }
@@ -280,10 +305,11 @@ bool LogPersister::CompactsWithoutBlocking() const {
 }
 
 bool LogPersister::SpillLags() const {
-  constexpr uint64_t kTailsInMemoryMax = 16;
-  return !options_.log_on_disk &&
-         parts_.log->CachedBytes() > std::max(kTailsInMemoryMax * options_.log_tail_bytes,
-                                              parts_.checkpoints->log_bytes_max() / 8);
+  // Spilling begins at twice the tail.
+  const uint64_t tail = options_.log_tail_bytes;
+  const uint64_t affordable =
+      std::min(std::max(16 * tail, parts_.checkpoints->log_bytes_max() / 8), memory_bytes_ / 16);
+  return !options_.log_on_disk && parts_.log->CachedBytes() > std::max(4 * tail, affordable);
 }
 
 LogIndex LogPersister::IndexBeforeTail() const {
@@ -389,10 +415,11 @@ void LogPersister::Compact() {
 
 Status LogPersister::RepairLog(FunctionRef<Status()> repair) {
   const auto await = [this](FunctionRef<bool()> done) {
-    for (const uint64_t begin = Ticks::Now(); !done(); std::this_thread::sleep_for(kPollInterval)) {
-      if (parts_.driver->stopping() || NsSince(begin) > kRepairWaitNs) return false;
-    }
-    return true;
+    bool reached = false;
+    runtime::System().After(kRepairWait).Poll([&] {
+      return (reached = done()) || parts_.driver->stopping();
+    });
+    return reached;
   };
   repair_waits_ = true;
   const bool owned = await([this] { return parts_.writer->Acquire(); });
@@ -444,7 +471,7 @@ void LogPersister::Recover() {
   if (!rewrites) return writer.Release();
   if (!status.ok()) return;
   has_failed_work_.store(false);
-  OnPersisted(std::exchange(failed_work_, {}));
+  OnPersisted(std::exchange(failed_work_, {}), /*caller_applies=*/false);
   Drive(Owner::kLogThread);
 }
 

@@ -2,8 +2,10 @@
 // checkpoints, and recovers the log from disk errors.
 //
 // One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread
-// takes ownership for a few writes. Otherwise the log thread writes. The log thread also runs the
-// periodic syncs and the recovery.
+// takes ownership for a few writes, and so does the net loop that receives a leader's entries.
+// Otherwise the log thread writes. The log thread also runs the periodic syncs and the recovery.
+// In a cluster, a net loop writes only a log in memory: a disk that hung would stop the data links,
+// which the leader needs in order to hand over.
 //
 // Compaction keeps the entries that a connected member or the archiver still needs, because sending
 // entries is cheaper than sending a snapshot, and a gap in the archive would lose data. Such a hold
@@ -12,8 +14,9 @@
 // a snapshot. This excess does not count towards the limit, so a slow member never delays writes.
 //
 // A log in memory is compacted as the applier advances, under the same holds but without an excess.
-// It also keeps a tail of NodeOptions::log_tail_bytes, unless all members are known to have it.
-// Only a leader knows that, and a follower needs the tail in case it becomes the leader.
+// A voter's hold outlasts a minute of its silence. Followers keep what their leader keeps, because
+// a new leader commits nothing while the only other voter needs a snapshot. Such a log also keeps a
+// tail of NodeOptions::log_tail_bytes, unless this node leads and all members have it.
 #pragma once
 
 #include <algorithm>
@@ -22,13 +25,14 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/memory_usage.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/thread.h"
 #include "raft/core/storage.h"
 #include "raft/node/apply_scheduler.h"
@@ -109,13 +113,17 @@ class LogPersister {
   // may touch the disk. Without it, there is never room. Call before Start.
   void SetRoomCheck(std::function<bool()> check) { has_room_ = std::move(check); }
   // Starts the log thread. `peers` may be null, and must otherwise outlive the thread.
-  Status Start(const Peers* peers);
+  Status Start(Peers* peers);
   // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
   void Stop();
 
   // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes
-  // the log thread. Call once after queuing a group of proposals.
+  // the log thread. In a cluster, a net loop leaves every write to a disk to that thread. Call once
+  // after queuing a group of proposals.
   void Kick(MayBlock may_block);
+  // Dispatches the result of RaftDriver::Step, but leaves writing and applying to a Kick. The
+  // caller must make that call soon, once for all the messages that it has received.
+  void Defer(PendingActions actions);
   // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does
   // not write them.
   void Wake();
@@ -153,7 +161,13 @@ class LogPersister {
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
-  enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
+  enum class Owner : uint8_t {
+    kLogThread,
+    kCheckpointThread,
+    kProposer,
+    kBatcher,  // A proposer that builds and sends an entry, and leaves its write to the log thread.
+    kLifecycle
+  };
   // A reader needs the entries after `index`, which are kept up to a log of `log_bytes_max`.
   struct Hold {
     LogIndex index = 0;
@@ -166,8 +180,8 @@ class LogPersister {
   void Drive(Owner owner);
   bool HasWork() const;
   // Returns false if the write has failed.
-  bool Write(LogWork work, bool sync) KIWI_EXCLUDES(mu_);
-  void OnPersisted(LogWork work);
+  bool Write(LogWork work, bool sync, bool caller_applies) KIWI_EXCLUDES(mu_);
+  void OnPersisted(LogWork work, bool caller_applies);
   void DelayForGroupCommit();
   // Tells the checkpoint scheduler the size of the log without excess_bytes_.
   void NoteLogSize();
@@ -187,16 +201,19 @@ class LogPersister {
 
   const NodeOptions& options_;
   const Parts parts_;
-  const Peers* peers_ = nullptr;
+  const uint64_t memory_bytes_ = memory::LimitBytes();
+  Peers* peers_ = nullptr;
   std::function<Status()> check_storage_ = [] { return Status(); };
   std::function<bool()> has_room_ = [] { return false; };
   GroupCommitDelay group_commit_delay_;
-  std::thread thread_;
+  runtime::Service thread_{"kiwi-log"};
 
   // The log write that failed. No thread can acquire the log until the log thread has retried this
   // write successfully.
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
+  std::atomic<bool> write_deferred_{false};
+  std::atomic<bool> apply_deferred_{false};
   std::atomic<bool> repair_waits_{false};  // Makes the owner release the log for RepairLog.
 
   std::atomic<LogIndex> archived_{0};

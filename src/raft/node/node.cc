@@ -3,18 +3,45 @@
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
 
-#include <chrono>
+#include <memory>
 
 #include "base/log.h"
 #include "base/thread.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::raft {
+namespace {
+
+// A read that only reports whether it may run. It deletes itself once it is answered.
+class BarrierRead final : public ReadWaiter {
+ public:
+  explicit BarrierRead(std::function<void(Status)> done) : done_(std::move(done)) {}
+
+ private:
+  void ReadReady(ReadProof /*proof*/) override { Finish({}); }
+  void ReadRefused() override {
+    Finish({StatusCode::kBusy, "this node reaches no leader with a quorum, or lags behind it"});
+  }
+  void Finish(Status status) {
+    const std::unique_ptr<BarrierRead> self(this);
+    done_(std::move(status));
+  }
+
+  const std::function<void(Status)> done_;
+};
+
+}  // namespace
 
 Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> resume_log,
            std::function<Status()> flush_log, StateMachine* machine, Clock* clock)
     : options_(options),
       log_(log),
+      runtime_(clock,
+               [this] {
+                 const LogIndex before = applied_index();
+                 applier_.ApplyCommitted(MayBlock::kYes);
+                 return applied_index() != before;
+               }),
       fetcher_(log),
       entry_clock_(clock, options.clock),
       checkpoints_(options_, machine, clock),
@@ -33,8 +60,9 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .proposer = &proposer_,
                          .reads = &reads_,
                          .writer = &writer_,
-                         .schedule_apply = [this](bool fast) { schedule_apply_(fast); }}),
-      poison_(options_, &driver_, &applied_, clock),
+                         .schedule_apply = [this](bool fast) { schedule_apply_(fast); },
+                         .has_listeners = [this] { return has_listeners_(); }}),
+      poison_(options_, &driver_, &applied_, clock, &runtime_),
       applier_(options_, {.machine = machine,
                           .log = log,
                           .poison = &poison_,
@@ -43,6 +71,7 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                           .checkpoints = &checkpoints_,
                           .proposer = &proposer_,
                           .driver = &driver_,
+                          .runtime = &runtime_,
                           .schedule_worker = [this] { schedule_apply_(false); },
                           .release_log = std::bind_front(&LogPersister::Release, &persister_)}),
       persister_(options_, {.log = log,
@@ -55,7 +84,7 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                             .driver = &driver_,
                             .applier = &applier_,
                             .applied = &applied_}),
-      replicas_(options_, &driver_, &reads_, &writer_),
+      replicas_(options_, &driver_, &reads_, &writer_, &runtime_),
       handover_(options_, &driver_, &proposer_, clock) {}
 
 void Node::SetPeers(Peers* peers) {
@@ -78,14 +107,14 @@ Status Node::Open() {
            },
        .schedule_apply = [this] { schedule_apply_(false); },
        .resume_writes = [this] { writer_.Wake(); }}));
-  KIWI_RETURN_IF_ERROR(StartThread("kiwi-tick", &tick_thread_, [this] { RunTicks(); }));
+  KIWI_RETURN_IF_ERROR(tick_thread_.StartLoop([this] { RunTicks(); }));
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
 // If the disk is full, this returns as soon as reads can be served; the node becomes leader once
 // there is space again.
 Result<bool> Node::ServeAlone(int64_t patience_ms) {
-  const int64_t deadline_ns = SystemClock().MonotonicNs() + patience_ms * 1'000'000;
+  const runtime::Deadline deadline = runtime::System().After(patience_ms * 1ms);
   for (;;) {
     bool alone = false;
     LogIndex last_index = 0;
@@ -104,11 +133,11 @@ Result<bool> Node::ServeAlone(int64_t patience_ms) {
     } else if (is_leader() && ReadAllowed() && applied_index() >= last_index) {
       break;
     }
-    if (SystemClock().MonotonicNs() > deadline_ns) return false;
+    if (deadline.expired()) return false;
     persister_.Flush();
     const LogIndex applied = applied_index();
     applier_.ApplyCommitted(MayBlock::kYes);
-    if (applied_index() == applied) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    if (applied_index() == applied) deadline.Pause(1ms);
   }
   KIWI_LOG(kInfo, "this node leads, as the only voter node={} applied={} replayed={}", id(),
            applied_index(), applied_index() - options_.core.applied);
@@ -116,8 +145,7 @@ Result<bool> Node::ServeAlone(int64_t patience_ms) {
 }
 
 void Node::RunTicks() {
-  while (!driver_.stopping()) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(options_.core.tick_ms));
+  while (tick_thread_.Sleep(options_.core.tick_ms * 1ms)) {
     if (driver_.Tick() && options_.log_on_disk) applier_.RequestCheckpoint(MayBlock::kNo);
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
@@ -142,7 +170,7 @@ void Node::Close() {
   proposer_.SetRefusal(ProposalError::kShutdown);
   if (!driver_.Stop()) return;
   proposer_.FailPending(ProposalError::kShutdown);
-  if (tick_thread_.joinable()) tick_thread_.join();
+  tick_thread_.Stop();
   checkpoints_.Close();
   persister_.Stop();
 
@@ -179,8 +207,28 @@ Status Node::ProvideCheckpoint(LogIndex index) {
   return status;
 }
 
+runtime::Future<Status> Node::ReadBarrier() {
+  runtime::Future<Status> passed;
+  AwaitRead(std::make_unique<BarrierRead>(passed.Completion()).release());
+  return passed;
+}
+
 bool Node::FreshWithin(int64_t staleness_ns) {
-  const ReadIndexTracker::Freshness freshness = reads_.CheckFreshness(staleness_ns);
+  return KeepFresh(reads_.CheckFreshness(staleness_ns));
+}
+
+// While the log cannot be written, expired keys stay readable, which a lease must not allow.
+bool Node::LeaseCovers(Stripes stripes) {
+  return !storage_failed() && KeepFresh(reads_.CheckLease(stripes));
+}
+
+int64_t Node::StopLeasing() {
+  const std::optional<int64_t> asked_ns = reads_.StopLeasing();
+  // The leader's hold is longer than the lease, by up to two ticks and the drift of its clock.
+  return asked_ns ? *asked_ns + 2 * (int64_t{kReadLeaseMsMax} * kNsPerMs + options_.tick_ns()) : 0;
+}
+
+bool Node::KeepFresh(ReadIndexTracker::Freshness freshness) {
   if (freshness == ReadIndexTracker::Freshness::kRefreshDue && !driver_.stopping() &&
       !driver_.retired()) {
     driver_.Update([this](Core&) { reads_.Refresh(); });
@@ -343,6 +391,14 @@ void AddConsensusStats(const ClusterStats& stats, const metrics::Rows& rows) {
                   "Time from creating an entry to its commit, on the leader; sampled."},
                  stats.commit);
   rows.Histogram({"kiwi_raft_apply_seconds", "Time to apply one entry."}, stats.apply);
+  rows.Counter({"kiwi_raft_lease_held_seconds_total",
+                "Time for which commits on this leader waited only for followers with read leases.",
+                metrics::kFromNs},
+               stats.lease_held_ns);
+  rows.Counter(
+      {"kiwi_raft_lease_backoffs_total",
+       "Times that this leader began to refuse read leases to a follower that delayed writes."},
+      stats.lease_backoffs);
   rows.Counter({"kiwi_raft_elections_total", "Elections started by this node."},
                stats.elections_begun);
   rows.Counter({"kiwi_raft_elections_won_total", "Elections won by this node."},

@@ -19,13 +19,15 @@
 #include <functional>
 #include <optional>
 #include <string>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/metrics/report.h"
+#include "base/runtime/future.h"
+#include "base/runtime/runtime.h"
+#include "base/runtime/service.h"
 #include "base/thread.h"
 #include "raft/node/apply_scheduler.h"
 #include "raft/node/handover.h"
@@ -93,6 +95,9 @@ class Node {
   void SetScheduler(std::function<void(bool fast)> schedule_apply) {
     schedule_apply_ = std::move(schedule_apply);
   }
+  // Sets RaftDriver::Parts::has_listeners; call before Open. A follower with listeners learns of
+  // each commit at once.
+  void SetListenerCheck(std::function<bool()> check) { has_listeners_ = std::move(check); }
   // Must be called before Open, except on a standalone node. `peers` must outlive the node's
   // threads.
   void SetPeers(Peers* peers);
@@ -123,6 +128,7 @@ class Node {
   void Propose(Proposal* proposal) { proposer_.Propose(proposal); }
   void Kick(MayBlock may_block) { persister_.Kick(may_block); }
   void WakeLog() { persister_.Wake(); }
+  // Only for the tasks that SetScheduler's callback queues. A wait applies entries by itself.
   void ApplyCommitted(MayBlock may_block) { applier_.ApplyCommitted(may_block); }
   bool storage_failed() const { return driver_.storage_failed(); }
   // Returns true while disk or log space is so low that writes that add data are refused.
@@ -145,12 +151,24 @@ class Node {
   // --- Reads ---
   // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }
+  // Returns true if this node is the only member, and has applied its log.
+  bool alone() const { return reads_.alone(); }
   void AwaitRead(ReadWaiter* waiter) { driver_.AwaitRead(waiter); }
+  // Completes once a linearizable read may run, or with kBusy if the node refuses the read.
+  runtime::Future<Status> ReadBarrier();
   // Returns true if this node has applied all writes that were acknowledged more than
   // `staleness_ns` ago. May send a ReadIndex request in the background, so that later calls can
   // return true as well.
   bool FreshWithin(int64_t staleness_ns);
-  void SetReadMode(ReadMode mode) { reads_.SetMode(mode); }
+  // Returns true if this follower's lease lets a linearizable read of `stripes` run now. The result
+  // holds for one request, which must have arrived, and must use ReceivedTimeMs.
+  bool LeaseCovers(Stripes stripes);
+  // Returns the timestamp of the newest entry in the log. Keys that expire by then are due.
+  int64_t ReceivedTimeMs() const { return reads_.lease().newest_ms(); }
+  // Stops asking for read leases. Returns the monotonic time until which this node should keep
+  // acknowledging entries, so that no write waits for its last lease.
+  int64_t StopLeasing();
+  void SetReadOptions(const NodeOptions& changed) { reads_.SetOptions(changed); }
   EntryTime ReadTime() const { return entry_clock_.applied(); }
   // Returns the replicated clock, which keeps running between entries.
   EntryClock& running_clock() { return entry_clock_; }
@@ -174,6 +192,8 @@ class Node {
   void AddStats(int64_t started_unix_ms, metrics::Report& out);
 
   // --- Parts ---
+  // Makes the deadlines of every wait for this node or its cluster. Wait only after Open.
+  runtime::Runtime& runtime() { return runtime_; }
   RaftDriver& driver() { return driver_; }
   Proposer& proposer() { return proposer_; }
   const Proposer& proposer() const { return proposer_; }
@@ -190,14 +210,18 @@ class Node {
 
  private:
   void RunTicks();
+  // Sends the ReadIndex request that may be due. Returns false for kStale.
+  bool KeepFresh(ReadIndexTracker::Freshness freshness);
 
   const NodeOptions options_;
   Storage* const log_;
   std::function<void(bool)> schedule_apply_;
+  std::function<bool()> has_listeners_ = [] { return false; };
   Peers* peers_ = nullptr;
   std::atomic<bool> stopped_clean_{false};
   DamageStats damage_;
 
+  runtime::Runtime runtime_;
   LogFetcher fetcher_;
   EntryClock entry_clock_;
   AppliedState applied_;
@@ -211,7 +235,7 @@ class Node {
   LogPersister persister_;
   ReplicaProgress replicas_;
   Handover handover_;
-  std::thread tick_thread_;
+  runtime::Service tick_thread_{"kiwi-tick"};
 };
 
 }  // namespace kiwi::raft

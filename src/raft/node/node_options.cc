@@ -20,11 +20,24 @@ config::Rows NodeRows(NodeOptions& o) {
            "which "
            "may drift by clock-drift-percent. readindex: by asking a majority for each batch of "
            "reads."),
+      Enum("raft.follower-leases", &o.follower_leases, kFromField, "auto|yes|no", kMutable,
+           "Whether a follower that gets many reads serves them without asking the leader. They "
+           "stay "
+           "linearizable, because writes then wait for that follower too. auto: only with "
+           "storage.backend memory. The follower and the leader both need this, and "
+           "raft.read-mode lease."),
+      Int("raft.lease-backoff-ms", &o.lease_backoff_ms, kFromField, 0, 600000, kTestOnly,
+          "Milliseconds for which a leader first refuses read leases to a follower that has "
+          "delayed writes."),
       Int("raft.clock-drift-percent", &o.core.clock_drift_percent, "10", 0, 50, 0,
           "Maximum percentage by which the clock of this node may run too fast or too slow."),
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
           "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
           "whose leader was lost waits twice as long for its outcome."),
+      Enum("raft.fail-fast", &o.fail_fast, kFromField, "auto|yes|no", 0,
+           "Whether requests are refused at once when a node has had no leader for "
+           "raft.leader-wait-ms, so that an application can fall back to its database. Blocking "
+           "commands still wait. auto: only with storage.backend memory."),
       Bytes("raft.checkpoint-bytes", &o.checkpoints.growth_bytes, kFromField, 64 * kKiB, kUnbounded,
             kMutable,
             "Write a checkpoint when the log has grown by at least this much. The log before the "
@@ -45,14 +58,11 @@ config::Rows NodeRows(NodeOptions& o) {
             "the log. While a member catches up, the log may reach twice that size if the disk has "
             "room. With storage.backend memory, a node keeps up to half of this size in scratch "
             "files for such a member, and the default follows maxmemory (docs/guides/cache.md)."),
-      Bytes("raft.max-entry-bytes", &o.max_entry_bytes, kFromField, 4096, kBatchBytesMax, 0,
+      Bytes("raft.max-entry-bytes", &o.max_entry_bytes, kFromField, 4096, kBatchBytesMax, kTestOnly,
             "Maximum size of an entry that combines several commands. A larger command gets an "
             "entry of its own.")
           .AtMost("raft.log-max-bytes"),
-      Bytes("raft.max-uncommitted-bytes", &o.core.max_uncommitted_bytes, kFromField, kMiB,
-            kUnbounded, 0,
-            "Maximum size of proposed writes that are not committed yet. Further writes wait."),
-      Int("raft.storage-retry-ms", &o.storage_retry_ms, kFromField, 10, 60000, 0,
+      Int("raft.storage-retry-ms", &o.storage_retry_ms, kFromField, 10, 60000, kTestOnly,
           "Milliseconds between attempts to write the log again after its disk failed or was "
           "full."),
       Bytes("storage.checkpoint-bytes-per-second", &o.checkpoints.bytes_per_second, "64mb", 0,

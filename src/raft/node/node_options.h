@@ -18,6 +18,8 @@ enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
 // How a leader confirms that it is still the leader before a read: by its lease, which requires
 // bounded clock drift, or by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
+enum class FollowerLeases : uint8_t { kAuto, kYes, kNo };
+enum class FailFast : uint8_t { kAuto, kYes, kNo };
 
 // When checkpoints are written, and how fast. Changed at run time by
 // CheckpointScheduler::SetPolicy.
@@ -56,9 +58,13 @@ struct NodeOptions {
   EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
+  FollowerLeases follower_leases = FollowerLeases::kAuto;  // kAuto: only without log_on_disk
+  int64_t lease_backoff_ms = 10'000;                       // See HoldMonitor.
   // How long reads and writes wait for a leader. If the leader is lost while a write is in flight,
   // the write waits twice this long to learn its outcome.
   int64_t leader_wait_ms = 1500;
+  FailFast fail_fast =
+      FailFast::kAuto;  // See RaftDriver::fails_fast. kAuto: only without log_on_disk
   size_t forward_window_bytes = 32 << 20;      // limit on forwarded writes in flight
   uint64_t disk_id = 0;                        // the log's InitialState::disk_id
   uint64_t feature_level = kBaseFeatureLevel;  // highest level that the state machine supports

@@ -12,11 +12,16 @@
 
 namespace kiwi::raft {
 
+struct PoisonReport;
+
 class Peers {
  public:
   virtual ~Peers() = default;
   // Sends a Raft message, which may be lost.
   virtual void Send(Message message) = 0;
+  // Sends the queued appends, acknowledgements and forwarded proposals now, if this thread would
+  // otherwise do so later. Not called under the node's locks.
+  virtual void Flush() {}
   // Sends the snapshot that this message offers, then calls Core::ReportSnapshot.
   virtual void SendSnapshot(Message message) = 0;
   // Sends proposals to the leader (forwarding.h), in order. An error means that they were not sent.
@@ -34,8 +39,8 @@ class Peers {
   // Asks a member how much of its log is written and durable. The answer goes to
   // ReplicaProgress::OnSyncedReply.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
-  // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.
-  virtual void SendPoisonReport(NodeId /*peer*/, const std::string& /*report*/) {}
+  // Sends a report, which may be lost. It goes to PoisonResolver::OnReport.
+  virtual void SendPoisonReport(NodeId /*peer*/, const PoisonReport& /*report*/) {}
   // Returns the index after which the receiver of a snapshot will need entries, or kNoLimit if no
   // snapshot is being sent.
   virtual LogIndex WantedLogEnd() const { return kNoLimit; }

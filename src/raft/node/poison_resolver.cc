@@ -3,11 +3,8 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <chrono>
-#include <thread>
 #include <utility>
 
-#include "base/fields.h"
 #include "base/log.h"
 
 namespace kiwi::raft {
@@ -15,7 +12,6 @@ namespace {
 
 constexpr int64_t kReportIntervalNs = 50'000'000;
 constexpr int64_t kReportLifeNs = 2'000'000'000;
-constexpr auto kConsentPoll = std::chrono::milliseconds(10);
 
 // Returns how long a node waits after so many kills in one record: 2 s after the second, and twice
 // as long after each further one, up to about four minutes.
@@ -54,14 +50,12 @@ std::map<NodeId, PoisonReport> PoisonResolver::FreshReports() const {
   return reports;
 }
 
-void PoisonResolver::OnReport(NodeId from, std::string_view bytes) {
-  const std::optional<PoisonReport> report = Decode<PoisonReport>(bytes);
-  if (!report) return;
+void PoisonResolver::OnReport(NodeId from, const PoisonReport& report) {
   MutexLock lock(mu_);
   if (hold_) {
-    heard_[from] = {.report = *report, .at_ns = clock_->MonotonicNs()};
-  } else if (report->holds()) {
-    peers_->SendPoisonReport(from, Encode(OwnReport()));
+    heard_[from] = {.report = report, .at_ns = clock_->MonotonicNs()};
+  } else if (report.holds()) {
+    peers_->SendPoisonReport(from, OwnReport());
   }
 }
 
@@ -76,7 +70,7 @@ void PoisonResolver::Resolve(Core& core) {
   if (!hold_) return;
   for (const Member& member : core.membership().members) {
     if (peers_ != nullptr && member.id != core.id())
-      peers_->SendPoisonReport(member.id, Encode(OwnReport()));
+      peers_->SendPoisonReport(member.id, OwnReport());
   }
   const std::map<NodeId, PoisonReport> reports = FreshReports();
   const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), reports);
@@ -99,7 +93,7 @@ void PoisonResolver::Resolve(Core& core) {
     (void)core.TransferLeadership(verdict.ahead[handovers_++ % verdict.ahead.size()]);
   }
   if (!LeadsAndHasSeenAll(core) || !verdict.obstacle.empty()) return;
-  if (core.Propose(MakePoisonSkip(hold_->position, verdict.drops_later)).ok()) {
+  if (core.Propose(MakePoisonSkip(hold_->position, /*drops_later=*/true)).ok()) {
     KIWI_LOG(kWarn, "skipping a poison record that no member has finished position={} command={}",
              hold_->position.ToString(), hold_->record.command);
   }
@@ -129,13 +123,10 @@ Status PoisonResolver::SkipPoison(RecordPosition position) {
   Status status;
   driver_->Update([&](Core& core) { status = ProposeWithConsent(core, position); });
   KIWI_RETURN_IF_ERROR(status);
-  const int64_t deadline_ns = clock_->MonotonicNs() + options_.outcome_wait_ns();
-  while (!StuckAt().empty()) {
-    if (driver_->stopping() || clock_->MonotonicNs() > deadline_ns)
-      return {StatusCode::kUnknownOutcome, "the skip entry is not committed yet; see RAFT.STATUS"};
-    std::this_thread::sleep_for(kConsentPoll);
-  }
-  return {};
+  runtime_.After(options_.outcome_wait_ns() * 1ns)
+      .Poll([this] { return StuckAt().empty() || driver_->stopping(); }, {1ms, 10ms});
+  if (StuckAt().empty()) return {};
+  return {StatusCode::kUnknownOutcome, "the skip entry is not committed yet; see RAFT.STATUS"};
 }
 
 bool PoisonResolver::TakeRetry() {

@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
 #include "raft/node/poison_tracker.h"
@@ -26,8 +27,8 @@ class PoisonResolver {
  public:
   // The collaborators must outlive every call.
   PoisonResolver(const NodeOptions& options, RaftDriver* driver, const AppliedState* applied,
-                 Clock* clock)
-      : options_(options), driver_(driver), applied_(applied), clock_(clock) {}
+                 Clock* clock, const runtime::Runtime* runtime)
+      : options_(options), driver_(driver), applied_(applied), clock_(clock), runtime_(*runtime) {}
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
@@ -36,8 +37,8 @@ class PoisonResolver {
   void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
   // Tick thread only.
   void Tick() KIWI_EXCLUDES(mu_);
-  // Handles a PoisonReport from another member. Malformed reports are ignored.
-  void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
+  // Handles the report of another member.
+  void OnReport(NodeId from, const PoisonReport& report) KIWI_EXCLUDES(mu_);
   // Makes all nodes skip the record at `position`, on an operator's request, and waits until the
   // skip entry commits. Errors:
   //   - kNotLeader: this node is not the leader.
@@ -81,6 +82,7 @@ class PoisonResolver {
   RaftDriver* const driver_;
   const AppliedState* const applied_;
   Clock* const clock_;
+  const runtime::Runtime& runtime_;
   Peers* peers_ = nullptr;
   std::atomic<bool> holds_{false};
   std::atomic<bool> waits_{false};

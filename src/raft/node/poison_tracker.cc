@@ -85,7 +85,6 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
                           const std::map<NodeId, PoisonReport>& reports) {
   const PoisonReport& own = reports.at(self);
   PoisonVerdict verdict;
-  verdict.drops_later = membership.FeatureLevel() >= kPoisonDropLevel;
   for (const auto* const ids :
        {&membership.voters, &membership.voters_outgoing, &membership.learners}) {
     if (ids == &membership.learners && KIWI_MUTANT(kPoisonSkipIgnoresLearners)) break;

@@ -125,8 +125,6 @@ struct PoisonVerdict {
   // The reason why the leader may not skip the record automatically, so that an operator must
   // decide. Empty if the leader may skip it.
   std::string obstacle;
-  // True if an automatic skip also drops the later records of clients.
-  bool drops_later = false;
 };
 
 // Uses the members' reports to decide whether the cluster may skip the record that node `self` is

@@ -7,6 +7,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/mutex.h"
@@ -40,6 +41,8 @@ enum class ProposalError : uint8_t {
   kRefused,      // The leader would refuse the records from its own clients, too.
   kTooLarge,     // The records exceed kProposalBytesMax.
   kOutOfMemory,  // The leader has too little memory for the proposal.
+  // The forwarding node needs a snapshot, which would hide the outcome from it. Only between nodes.
+  kBehind,
 };
 
 // The times at which a proposal reached each step, in Ticks (base/clock.h); 0 if this node has not
@@ -69,6 +72,8 @@ class Proposal {
   virtual scheduler::Priority priority() const = 0;
   // Returns true if applying the proposal may take so long that a net loop must not do it.
   virtual bool slow() const = 0;
+  // Returns at least the stripes that applying the records locks. Read leases rely on this.
+  virtual Stripes stripes() const { return kEveryStripe; }
   // Returns true for a piece of a large value. Such a proposal waits while the log is nearly full.
   virtual bool bulk() const { return false; }
   // Returns false for the server's internal writes. Unlike client writes, they never cause
@@ -85,6 +90,8 @@ class Proposal {
   // Returns the term for which another node has forwarded the proposal, or 0 if it is this node's
   // own.
   virtual Term remote_term() const { return 0; }
+  // Returns the node that has forwarded the proposal, and its commit index at the time.
+  virtual std::pair<NodeId, LogIndex> remote_sender() const { return {}; }
   // Returns true if another node has forwarded the proposal to this one. The state machine then
   // replays its records as if another node had built the entry, and calls Release afterwards.
   bool remote() const { return remote_term() != 0; }

@@ -109,10 +109,11 @@ std::vector<SequencedProposal> ProposalTracker::AssignSequences(
   return numbered;
 }
 
-void ProposalTracker::OnForwarded(std::span<const SequencedProposal> sent) {
+void ProposalTracker::OnForwarded(std::span<const SequencedProposal> sent, LogIndex commit) {
   for (const auto& [sequence, proposal] : sent) {
-    forwarded_.emplace_hint(forwarded_.end(), sequence,
-                            Forwarded{.proposal = proposal, .term = term_, .leader = leader_});
+    forwarded_.emplace_hint(
+        forwarded_.end(), sequence,
+        Forwarded{.proposal = proposal, .term = term_, .leader = leader_, .commit = commit});
     forwarded_bytes_ += proposal->record_bytes();
   }
 }
@@ -140,10 +141,17 @@ void ProposalTracker::OnResent(std::span<const SequencedProposal> sent) {
 }
 
 // A refusal of a resent proposal is ignored, because the leader may have accepted the other copy.
-Proposal* ProposalTracker::OnRefused(uint64_t sequence) {
+// But kBehind comes only after the check for duplicates, so it concerns the only copy that counts.
+Proposal* ProposalTracker::OnRefused(uint64_t sequence, ProposalError error) {
   const auto found = forwarded_.find(sequence);
   if (found == forwarded_.end()) return nullptr;
-  return found->second.resent && !KIWI_MUTANT(kResentRefusalBelieved) ? nullptr : Remove(found);
+  const bool conclusive = !found->second.resent || error == ProposalError::kBehind;
+  return conclusive || KIWI_MUTANT(kResentRefusalBelieved) ? Remove(found) : nullptr;
+}
+
+std::optional<LogIndex> ProposalTracker::CommitAt(uint64_t sequence) const {
+  const auto found = forwarded_.find(sequence);
+  return found == forwarded_.end() ? std::nullopt : std::optional(found->second.commit);
 }
 
 void ProposalTracker::OnAnswerLost(int64_t now_ns) {
@@ -163,9 +171,14 @@ void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
     RemoveForwardedUpTo(term - 1, &outcomes->lost);
 }
 
-void ProposalTracker::OnInstallingSnapshot(Term term, Outcomes* outcomes) {
-  RemoveForwardedUpTo(term,
-                      KIWI_MUTANT(kSnapshotLosesForwarded) ? &outcomes->lost : &outcomes->unknown);
+void ProposalTracker::OnInstallingSnapshot(Term term, LogIndex index, Outcomes* outcomes) {
+  auto& covered = KIWI_MUTANT(kSnapshotLosesForwarded) ? outcomes->lost : outcomes->unknown;
+  if (KIWI_MUTANT(kSnapshotEndsLaterForwards)) index = std::numeric_limits<LogIndex>::max();
+  // Terms and commit indexes both rise with the sequence number.
+  while (!forwarded_.empty() && forwarded_.begin()->second.term <= term &&
+         forwarded_.begin()->second.commit < index) {
+    covered.push_back(Remove(forwarded_.begin()));
+  }
 }
 
 Proposal* ProposalTracker::Remove(ForwardedMap::iterator forwarded) {

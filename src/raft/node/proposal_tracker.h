@@ -78,8 +78,9 @@ class ProposalTracker {
   // Assigns sequence numbers to proposals. They must be forwarded in this order, and only while
   // must_resend() is false.
   std::vector<SequencedProposal> AssignSequences(std::span<Proposal* const> proposals);
-  // Notes that the proposals were sent to leader() for term().
-  void OnForwarded(std::span<const SequencedProposal> sent);
+  // Notes that the proposals were sent to leader() for term(), when this node knew the entries up
+  // to `commit` to be committed.
+  void OnForwarded(std::span<const SequencedProposal> sent, LogIndex commit);
   // Notes that messages to or from `peer` may have been lost.
   void OnLinkDown(NodeId peer, int64_t now_ns);
   bool must_resend() const { return must_resend_; }
@@ -88,8 +89,10 @@ class ProposalTracker {
   std::vector<SequencedProposal> ProposalsToResend() const;
   void OnResent(std::span<const SequencedProposal> sent);
   // Stops tracking a proposal that the leader has refused, and returns it. Returns null if it is
-  // not tracked, or was sent more than once.
-  Proposal* OnRefused(uint64_t sequence);
+  // not tracked, or if the leader may have accepted another copy.
+  Proposal* OnRefused(uint64_t sequence, ProposalError error);
+  // Returns the `commit` with which a tracked proposal was first forwarded.
+  std::optional<LogIndex> CommitAt(uint64_t sequence) const;
   // Marks all forwarded proposals as in doubt. Call when the leader's answer cannot be decoded,
   // because it may have refused any of them.
   void OnAnswerLost(int64_t now_ns);
@@ -99,7 +102,7 @@ class ProposalTracker {
   // Call after an entry of `term` was fully applied. A snapshot does not count.
   void OnApplied(Term term, Outcomes* outcomes);
   // Call when the state machine installs a snapshot, before it applies any later entry.
-  void OnInstallingSnapshot(Term term, Outcomes* outcomes);
+  void OnInstallingSnapshot(Term term, LogIndex index, Outcomes* outcomes);
   // Returns the size of the records of all forwarded proposals that are still tracked.
   size_t forwarded_bytes() const { return forwarded_bytes_; }
 
@@ -118,6 +121,7 @@ class ProposalTracker {
     Proposal* proposal = nullptr;
     Term term = 0;
     NodeId leader = kNoNode;
+    LogIndex commit = 0;  // Its entry, if any, comes after this index.
     bool resent = false;
     std::optional<int64_t> doubt_since_ns;
   };

@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr size_t kEnvelopeBytesMax = 32;
+constexpr size_t kEnvelopeBytesMax = 48;
 static_assert(kProposalBytesMax + kProposalOverhead + kEnvelopeBytesMax <= kEntryBytesMax);
 // Copies of at least this size run without the core's lock and mu_.
 constexpr size_t kLargeCopyBytes = 256 << 10;
@@ -95,29 +95,30 @@ bool Proposer::Batch(Core& core, const Round& round) {
     blocked_ = true;
     return true;
   }
-  if (!tracker_.leads() && !PrepareToForward()) return true;
+  if (!tracker_.leads() && !PrepareToForward(core.commit_index())) return true;
 
-  Draft draft = TakeDraft(round.inline_caller ? ProposalQueue::Bulk::kLeave : BulkPolicy());
+  Draft draft = TakeDraft(core, round.inline_caller ? ProposalQueue::Bulk::kLeave : BulkPolicy());
   if (draft.proposals.empty())
     return !round.inline_caller || !queue_.Has(BulkPolicy(), throttled_.load());
   if (round.inline_caller && draft.bytes >= kInlineWriteBytesMax) {
     Requeue(draft.proposals);
     return false;
   }
-  tracker_.leads() ? Append(core, round, std::move(draft)) : Forward(round, std::move(draft));
+  tracker_.leads() ? Append(core, round, std::move(draft))
+                   : Forward(round, core.commit_index(), std::move(draft));
   return true;
 }
 
 // Resends forwarded proposals that may have been lost. Returns false if no new proposal may be
 // forwarded now.
-bool Proposer::PrepareToForward() {
+bool Proposer::PrepareToForward(LogIndex commit) {
   // Refuse proposals that other nodes forwarded while this node was the leader. Those nodes retry
   // them with the new leader.
   std::vector<Proposal*> remote;
   queue_.TakeRemote(&remote);
   FailAll(remote, ProposalError::kNotLeader);
 
-  if (tracker_.leader() == kNoNode || peers_ == nullptr) {
+  if (tracker_.leader() == kNoNode || peers_ == nullptr || (behind_at_ && commit <= *behind_at_)) {
     WaitForLeader();
     return false;
   }
@@ -126,7 +127,8 @@ bool Proposer::PrepareToForward() {
     // proposals.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
-        !peers_->Forward(tracker_.leader(), EncodeForward(run_id_, tracker_.term(), open)).ok()) {
+        !peers_->Forward(tracker_.leader(), EncodeForward(run_id_, tracker_.term(), commit, open))
+             .ok()) {
       WaitForLeader();
       return false;
     }
@@ -140,7 +142,7 @@ bool Proposer::PrepareToForward() {
   return false;
 }
 
-Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
+Proposer::Draft Proposer::TakeDraft(const Core& core, ProposalQueue::Bulk bulk) {
   size_t throttled_bytes_max = SIZE_MAX;
   if (tracker_.leads()) {
     // Set throttled_ before reading the applied index. If the applier advances in between, it then
@@ -158,6 +160,12 @@ Proposer::Draft Proposer::TakeDraft(ProposalQueue::Bulk bulk) {
   for (Proposal* const proposal : draft.proposals) {
     if (!tracker_.MayAppend(*proposal)) {
       proposal->Failed(ProposalError::kNotLeader);
+      continue;
+    }
+    // The sender would never learn the result, such as the element that a pop has taken.
+    if (const auto [sender, commit] = proposal->remote_sender();
+        sender != kNoNode && core.NeedsSnapshot(sender, commit)) {
+      proposal->Failed(ProposalError::kBehind);
       continue;
     }
     draft.bytes += proposal->origin_record().size() + proposal->record_bytes();
@@ -182,15 +190,23 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   AppendedEntry entry{.term = core.term(), .proposals = std::move(draft.proposals)};
   Envelope envelope{.feature_level = parts_.applied->feature_level(),
                     .time = parts_.entry_clock->Stamp(),
-                    .seed = random_.Next()};
+                    .seed = random_.Next(),
+                    .stripes = 0};
+  bool locks_all = false;
   for (Proposal* const proposal : entry.proposals) {
     entry.slow = entry.slow || proposal->slow();
+    locks_all = locks_all || proposal->stripes() == kEveryStripe;
+    envelope.stripes |= proposal->stripes();
     entry.timed = entry.timed || proposal->log_times() != nullptr;
     if (const EntryTrace trace = proposal->trace(); !trace.id.empty()) [[unlikely]] {
       envelope.traces.push_back(
           {.node = trace.node == kNoNode ? core.id() : trace.node, .id = trace.id});
     }
   }
+  // A script locks every stripe. One that is usually fast may still run for seconds, which must not
+  // stall a loop that replicates.
+  envelope.fast = !entry.slow && !locks_all;
+  if (!core.votes_alone()) entry.slow = !envelope.fast;
   auto payload = std::make_shared<std::string>();
   const size_t record_bytes = options_.log_records ? draft.bytes : 0;
   Copy(round, record_bytes, [&] {
@@ -224,12 +240,12 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
   entries_proposed_.fetch_add(1, std::memory_order_relaxed);
 }
 
-void Proposer::Forward(const Round& round, Draft draft) {
+void Proposer::Forward(const Round& round, LogIndex commit, Draft draft) {
   const Term term = tracker_.term();
   const NodeId leader = tracker_.leader();
   const std::vector<SequencedProposal> numbered = tracker_.AssignSequences(draft.proposals);
   std::string message;
-  Copy(round, draft.bytes, [&] { message = EncodeForward(run_id_, term, numbered); });
+  Copy(round, draft.bytes, [&] { message = EncodeForward(run_id_, term, commit, numbered); });
 
   const bool unchanged =
       tracker_.term() == term && tracker_.leader() == leader && !tracker_.must_resend();
@@ -244,7 +260,7 @@ void Proposer::Forward(const Round& round, Draft draft) {
     }
   }
   leaderless_since_ns_.reset();
-  tracker_.OnForwarded(numbered);
+  tracker_.OnForwarded(numbered, commit);
 }
 
 // Runs `copy`. If `bytes` is large, releases mu_ and the core's lock during the copy, so the caller
@@ -278,6 +294,7 @@ void Proposer::OnLeaderChanged(Term term, NodeId leader) {
   tracker_.OnLeaderChanged(term, leader, parts_.clock->MonotonicNs());
   leads_ = tracker_.leads();
   throttle_.Clear();
+  behind_at_.reset();
   leader_disk_failed_since_ns_.reset();
   if (leader == kNoNode) return;
   leaderless_since_ns_.reset();
@@ -333,10 +350,10 @@ void Proposer::OnApplied(Term term) {
   Unblock();
 }
 
-void Proposer::OnInstallingSnapshot(Term term) {
+void Proposer::OnInstallingSnapshot(const SnapshotMeta& meta) {
   MutexLock lock(mu_);
   ProposalTracker::Outcomes outcomes;
-  tracker_.OnInstallingSnapshot(term, &outcomes);
+  tracker_.OnInstallingSnapshot(meta.term, meta.index, &outcomes);
   Settle(outcomes);
 }
 
@@ -370,6 +387,7 @@ void Proposer::OnForward(NodeId from, std::string message) {
     return answer(from, RemoteProposal::RefusalOf(*shared));
   }
 
+  const bool bulk = std::ranges::any_of(*decoded, &RemoteProposal::bulk);
   MutexLock lock(mu_);
   for (RemoteProposal* const proposal : *decoded) {
     if (const EntryTrace trace = proposal->trace(); !trace.id.empty()) [[unlikely]] {
@@ -391,7 +409,7 @@ void Proposer::OnForward(NodeId from, std::string message) {
       Propose(proposal);
     }
   }
-  if (tracker_.leads() && !parts_.writer->owned()) parts_.writer->Wake();
+  if (bulk) parts_.writer->Wake();
 }
 
 void Proposer::OnForwardAnswer(std::string_view answer) {
@@ -399,7 +417,9 @@ void Proposer::OnForwardAnswer(std::string_view answer) {
   MutexLock lock(mu_);
   ProposalTracker::Outcomes outcomes;
   for (const auto& [sequence, error] : decoded.refusals) {
-    Proposal* const proposal = tracker_.OnRefused(sequence);
+    if (error == ProposalError::kBehind)
+      behind_at_ = std::max(behind_at_, tracker_.CommitAt(sequence));
+    Proposal* const proposal = tracker_.OnRefused(sequence, error);
     if (proposal == nullptr) continue;
     IsWorthRetrying(error) ? outcomes.lost.push_back(proposal) : proposal->Failed(error);
   }
@@ -409,11 +429,11 @@ void Proposer::OnForwardAnswer(std::string_view answer) {
   WaitForLeader();
 }
 
-// Returns true if a later leader is likely to accept a proposal that the current leader has
-// refused.
+// Returns true if a later attempt is likely to succeed.
 bool Proposer::IsWorthRetrying(ProposalError refusal) {
   if (refusal != ProposalError::kStorage) {
-    return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown;
+    return refusal == ProposalError::kNotLeader || refusal == ProposalError::kShutdown ||
+           refusal == ProposalError::kBehind;
   }
   // A leader whose disk has failed normally transfers the leadership, so retry. Give up after
   // leader_wait_ns, because the disks of all nodes may have failed.

@@ -139,9 +139,10 @@ class Proposer final : public ForwardedProposals {
   // --- For the applier ---
   Proposal* TakeForwarded(uint64_t run_id, uint64_t sequence) override KIWI_EXCLUDES(mu_);
   void OnApplied(Term term) KIWI_EXCLUDES(mu_);
-  void OnInstallingSnapshot(Term term) KIWI_EXCLUDES(mu_);
+  void OnInstallingSnapshot(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
 
-  // --- For the transport's thread ---
+  // --- For the transport's data loop ---
+  // Queues a follower's proposals. Call Node::Kick afterwards.
   void OnForward(NodeId from, std::string message) KIWI_EXCLUDES(mu_);
   void OnForwardAnswer(std::string_view answer) KIWI_EXCLUDES(mu_);
   // Notes that messages to or from `peer` may be lost. Call before a new connection to `peer` can
@@ -172,10 +173,10 @@ class Proposer final : public ForwardedProposals {
 
   ProposalQueue::Bulk BulkPolicy() const;
   size_t BatchBytesMax() const;
-  bool PrepareToForward() KIWI_REQUIRES(mu_);
-  Draft TakeDraft(ProposalQueue::Bulk bulk) KIWI_REQUIRES(mu_);
+  bool PrepareToForward(LogIndex commit) KIWI_REQUIRES(mu_);
+  Draft TakeDraft(const Core& core, ProposalQueue::Bulk bulk) KIWI_REQUIRES(mu_);
   void Append(Core& core, const Round& round, Draft draft) KIWI_REQUIRES(mu_);
-  void Forward(const Round& round, Draft draft) KIWI_REQUIRES(mu_);
+  void Forward(const Round& round, LogIndex commit, Draft draft) KIWI_REQUIRES(mu_);
   void Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) KIWI_REQUIRES(mu_);
   void WaitForLeader() KIWI_REQUIRES(mu_);
   void Requeue(const std::vector<Proposal*>& proposals);
@@ -202,6 +203,8 @@ class Proposer final : public ForwardedProposals {
   PriorityThrottle throttle_ KIWI_GUARDED_BY(mu_);
   uint64_t completed_ KIWI_GUARDED_BY(mu_) = 0;
   Random random_ KIWI_GUARDED_BY(mu_);
+  // After a refusal with kBehind, nothing is forwarded until the commit index exceeds this.
+  std::optional<LogIndex> behind_at_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> leaderless_since_ns_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> leader_disk_failed_since_ns_ KIWI_GUARDED_BY(mu_);
 };

@@ -46,6 +46,7 @@ Status RaftDriver::Open(Peers* peers) {
   core_ = std::move(core);
   parts_.applied->SetPosition(applied_term, options_.core.applied);
   log_work_.Open(initial.hard_state);
+  parts_.reads->OnOpened(core_->last_index());
   SetMembership(core_->membership());
   tick_base_ns_ = parts_.clock->MonotonicNs();
   meter_.Begin(tick_base_ns_);
@@ -95,7 +96,10 @@ void RaftDriver::Inspect(FunctionRef<void(const Core&, const Membership&)> look)
 
 ClusterStats RaftDriver::stats() const {
   MutexLock lock(mu_);
-  return meter_.stats();
+  ClusterStats stats = meter_.stats();
+  stats.lease_held_ns = holds_.held_ns();
+  stats.lease_backoffs = holds_.backoffs();
+  return stats;
 }
 
 // --- Readys ---
@@ -111,6 +115,7 @@ PendingActions RaftDriver::ProcessReady() {
   }
   BeginLeading();
   PublishLease();
+  holds_.Observe(*core_, *parts_.clock);
 
   PendingActions actions{.wake_log = !log_work_.next().empty(),
                          .apply = !committed_.empty(),
@@ -138,6 +143,7 @@ void RaftDriver::TakeReady() {
   // transfer has ended.
   PublishLease();
   NoteLeader();
+  parts_.reads->OnReady(ready);
   Send(std::move(ready.messages));
 
   if (ready.soft_state) meter_.OnSoftState(*ready.soft_state, *core_, parts_.clock->MonotonicNs());
@@ -150,7 +156,6 @@ void RaftDriver::TakeReady() {
   }
   log_work_.Add(&ready, offered_);
   for (Entry& entry : ready.committed_entries) QueueCommitted(std::move(entry));
-  parts_.reads->OnAnswers(ready);
   core_->Advance(ready.number);
   if (log_work_.all_durable()) {
     core_->OnPersisted(ready.number);
@@ -167,13 +172,20 @@ void RaftDriver::QueueCommitted(Entry entry) {
     meter_.OnCommitted(commit_ns);
     slowest_commit_ns_.Note(static_cast<int64_t>(commit_ns));
   }
-  committed_.push_back({.entry = std::move(entry), .own = std::move(own)});
+  const bool fast = own ? !own->slow : peers_ != nullptr && EnvelopeOf(entry).fast;
+  committed_.push_back({.entry = std::move(entry), .own = std::move(own), .fast = fast});
 }
 
 void RaftDriver::Send(std::vector<Message> messages) {
   if (retired()) return;
   for (Message& message : messages) {
     meter_.OnSent(message);
+    if (message.type == MessageType::kAppendResponse) {
+      message.awaits_commit = parts_.reads->any_waiting() || parts_.has_listeners() ||
+                              parts_.proposer->forwarded_bytes() != 0;
+    }
+    if (message.type == MessageType::kVoteResponse && parts_.entry_clock->synchronized())
+      message.clock_us = static_cast<uint64_t>(parts_.entry_clock->WallUs());
     message.type == MessageType::kSnapshot ? peers_->SendSnapshot(std::move(message))
                                            : peers_->Send(std::move(message));
   }
@@ -190,6 +202,9 @@ void RaftDriver::NoteLeader() {
   term_ = core_->term();
   parts_.proposer->OnLeaderChanged(term_, now);
   if (!new_leader) return;
+  if (options_.fail_fast == FailFast::kAuto ? !options_.log_on_disk
+                                            : options_.fail_fast == FailFast::kYes)
+    fail_fast_at_ns_ = parts_.clock->MonotonicNs() + options_.leader_wait_ns();
   leader_.store(now, std::memory_order_release);
   KIWI_LOG(kInfo, "leader changed leader={} term={} node={} applied={}", now, term_, core_->id(),
            parts_.applied->index());
@@ -233,9 +248,7 @@ void RaftDriver::BroadcastTime() {
   if (core_->role() != Role::kLeader || leading_term_ != core_->term() ||
       membership_.members.size() < 2)
     return;
-  const int64_t now_us = parts_.entry_clock->WallUs();
-  parts_.entry_clock->Heard(now_us);
-  peers_->BroadcastTime(now_us);
+  peers_->BroadcastTime(parts_.entry_clock->Announce());
 }
 
 void RaftDriver::PublishLease() {
@@ -275,27 +288,35 @@ bool RaftDriver::Tick() {
   return snapshot_wanted;
 }
 
-void RaftDriver::Step(Message message) {
+PendingActions RaftDriver::Step(Message message) {
   const NodeId from = message.from;
   if (message.type == MessageType::kSnapshot) {
     KIWI_LOG(kWarn, "ignored a snapshot message that came outside a snapshot transfer from={}",
              from);
-    return;
+    return {};
   }
-  Update([&](Core& core) KIWI_NO_THREAD_SAFETY_ANALYSIS {
-    if (!participates()) return;
-    meter_.OnReceived(message, core.term(), parts_.clock->MonotonicNs());
-    KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
-             static_cast<int>(message.type), message.term, message.index, message.entries.size());
-    core.SetLeaseReads(parts_.reads->mode() == ReadMode::kLease);
-    const Status status = core.Step(std::move(message));
-    if (status.code() == StatusCode::kCorruption) {
-      NoteSecondLeader(status);
-    } else if (!status.ok()) {
-      KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
-               status.ToString());
-    }
-  });
+  MutexLock lock(mu_);
+  if (!participates()) return {};
+  CatchUpTicks();
+  const int64_t now_ns = parts_.clock->MonotonicNs();
+  meter_.OnReceived(message, core_->term(), now_ns);
+  KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
+           static_cast<int>(message.type), message.term, message.index, message.entries.size());
+  if (message.type == MessageType::kReadIndex) {
+    core_->SetLeaseReads(parts_.reads->mode() == ReadMode::kLease);
+    if (!parts_.reads->follower_leases() || holds_.Refuses(from, now_ns)) message.promise_ms = 0;
+  }
+  // A candidate that has just started would otherwise continue from its own wall clock.
+  if (message.clock_us != 0 && !parts_.entry_clock->synchronized())
+    parts_.entry_clock->Heard(static_cast<int64_t>(message.clock_us));
+  const Status status = core_->Step(std::move(message));
+  if (status.code() == StatusCode::kCorruption) {
+    NoteSecondLeader(status);
+  } else if (!status.ok()) {
+    KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
+             status.ToString());
+  }
+  return ProcessReady();
 }
 
 void RaftDriver::NoteSecondLeader(const Status& status) {
@@ -383,7 +404,7 @@ std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
   {
     MutexLock lock(mu_);
     bool within_limits = limits.any_work;
-    if (within_limits && limits.writes) {
+    if (within_limits && limits.batches) {
       NoteLeader();
       within_limits = parts_.proposer->Batch(*core_, {.may_append = leading_term_ == core_->term(),
                                                       .inline_caller = limits.inline_caller,
@@ -392,7 +413,7 @@ std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
     actions = ProcessReady();
     const LogWork& next = log_work_.next();
     if (!limits.writes && next.persists()) within_limits = false;
-    if (limits.inline_caller && next.entry_bytes() >= kInlineWriteBytesMax) within_limits = false;
+    if (limits.inline_caller && !SuitsInlineCaller(next)) within_limits = false;
     if (within_limits) work = log_work_.Take();
   }
   // Unless the caller applies the committed entries itself, another thread does so while this write
@@ -402,12 +423,20 @@ std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
   return work;
 }
 
+bool RaftDriver::SuitsInlineCaller(const LogWork& work) const {
+  if (work.entry_bytes() >= kInlineWriteBytesMax) return false;
+  if (peers_ == nullptr) return true;
+  // A truncation may wait for the readers of the log.
+  return !work.must_sync &&
+         (work.entries.empty() || work.entries.front().index > parts_.writer->written());
+}
+
 bool RaftDriver::HasLogWork() const {
   MutexLock lock(mu_);
   return !log_work_.next().empty() || core_->HasReady();
 }
 
-void RaftDriver::OnPersisted(LogWork work) {
+void RaftDriver::OnPersisted(LogWork work, bool caller_applies) {
   PendingActions actions;
   {
     MutexLock lock(mu_);
@@ -422,6 +451,7 @@ void RaftDriver::OnPersisted(LogWork work) {
     // TakeLogWork.
     if (peers_ != nullptr) actions = ProcessReady();
   }
+  actions.apply = actions.apply && !caller_applies;
   Dispatch(actions);
 }
 

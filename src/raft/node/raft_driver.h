@@ -22,6 +22,7 @@
 #include "raft/core/core.h"
 #include "raft/node/cluster_meter.h"
 #include "raft/node/entry_clock.h"
+#include "raft/node/hold_monitor.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
@@ -40,10 +41,7 @@ struct Committed {
   // holds the metadata, and `entry` is unused.
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
-
-  // Returns true if a net loop may apply the entry: this node built it, and none of its proposals
-  // is slow.
-  bool fast() const { return own && !own->slow; }
+  bool fast = false;  // A net loop may apply the entry.
 };
 
 // Follow-up work from a call into the core. RaftDriver::Dispatch performs it after all locks are
@@ -70,17 +68,20 @@ class RaftDriver {
     LogWriter* writer = nullptr;
     // Asks another thread to apply committed entries. A net loop may do so if they are `fast`.
     std::function<void(bool fast)> schedule_apply;
+    // Returns true if a client waits for the writes of others. Called under the driver's lock.
+    std::function<bool()> has_listeners;
   };
   // The work that the caller of TakeLogWork, the log's current owner, is willing to do.
   struct WorkLimits {
     bool any_work = true;
+    bool batches = true;         // If false, proposals stay queued.
     bool writes = true;          // If false, only messages are taken.
-    bool inline_caller = false;  // Large writes are left to the log thread.
+    bool inline_caller = false;  // Writes that may take long are left to the log thread.
     bool caller_applies = false;
   };
 
   RaftDriver(const NodeOptions& options, Parts parts)
-      : options_(options), parts_(std::move(parts)) {}
+      : options_(options), parts_(std::move(parts)), holds_(options.lease_backoff_ms * kNsPerMs) {}
 
   // Creates the core; call before any other method. `peers` is null for a node without a cluster.
   // Returns kConfig if it is null but the log names other members.
@@ -103,6 +104,11 @@ class RaftDriver {
   void Inspect(FunctionRef<void(const Core&, const Membership&)> look) const KIWI_EXCLUDES(mu_);
   void Dispatch(const PendingActions& actions) KIWI_EXCLUDES(mu_);
   NodeId leader() const { return leader_.load(std::memory_order_acquire); }
+  // Returns true if clients should not wait for a leader, because this node lost its last one more
+  // than leader_wait_ms ago, and NodeOptions::fail_fast is on.
+  bool fails_fast() const {
+    return leader() == kNoNode && parts_.clock->MonotonicNs() >= fail_fast_at_ns_.load();
+  }
   ClusterStats stats() const KIWI_EXCLUDES(mu_);
   // Describes the two leaders of one term that this node has heard from in the last few seconds.
   // Returns an empty string if there were none.
@@ -114,7 +120,8 @@ class RaftDriver {
   // Passes the due ticks to the core. Returns true if a checkpoint must be written because a
   // follower needs a newer snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
-  void Step(Message message) KIWI_EXCLUDES(mu_);
+  // The caller must Dispatch the result.
+  [[nodiscard]] PendingActions Step(Message message) KIWI_EXCLUDES(mu_);
   // Offers a received snapshot to the core, along with the message that announced it. Calls
   // stage->NotTaken() if the core declines.
   Status OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) KIWI_EXCLUDES(mu_);
@@ -137,7 +144,7 @@ class RaftDriver {
   // leave work undone.
   std::optional<LogWork> TakeLogWork(const WorkLimits& limits) KIWI_EXCLUDES(mu_);
   bool HasLogWork() const KIWI_EXCLUDES(mu_);
-  void OnPersisted(LogWork work) KIWI_EXCLUDES(mu_);
+  void OnPersisted(LogWork work, bool caller_applies) KIWI_EXCLUDES(mu_);
 
   // --- Health of the log ---
   // An error makes the node refuse writes, and an ok status makes it accept them again.
@@ -163,6 +170,7 @@ class RaftDriver {
   void TakeReady() KIWI_REQUIRES(mu_);
   void QueueCommitted(Entry entry) KIWI_REQUIRES(mu_);
   void Send(std::vector<Message> messages) KIWI_REQUIRES(mu_);
+  bool SuitsInlineCaller(const LogWork& work) const;
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
   void BeginLeading() KIWI_REQUIRES(mu_);
@@ -182,6 +190,7 @@ class RaftDriver {
   std::atomic<bool> storage_failed_{false};
   std::atomic<bool> log_maybe_truncated_{false};
   std::atomic<NodeId> leader_{kNoNode};
+  std::atomic<int64_t> fail_fast_at_ns_{INT64_MAX};
   metrics::Peak slowest_commit_ns_;
 
   mutable Mutex mu_;
@@ -192,6 +201,7 @@ class RaftDriver {
   // The snapshot's data, set only during OfferSnapshot.
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
+  HoldMonitor holds_ KIWI_GUARDED_BY(mu_);
   bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // The value that NoteLogState last saw.
   std::string second_leader_ KIWI_GUARDED_BY(mu_);
   int64_t second_leader_until_ns_ KIWI_GUARDED_BY(mu_) = 0;

@@ -82,6 +82,10 @@ namespace {
 // Once a read's index is confirmed, the read waits up to kCatchUpFactor * leader_wait_ms for this
 // node to apply that index.
 constexpr int64_t kCatchUpFactor = 20;
+// A lease costs every write a little, so a follower asks for one only at 100 reads a second.
+constexpr int64_t kReadPeriodNs = 200 * kNsPerMs;
+constexpr int kReadsForLease = 20;
+constexpr int64_t kRenewBeforeEndNs = kReadLeaseMsMax * kNsPerMs / 2;
 
 }  // namespace
 
@@ -97,27 +101,74 @@ ReadIndexTracker::Freshness ReadIndexTracker::CheckFreshness(int64_t staleness_n
   if (fresh_ns == ReadQueue::kNever) return Freshness::kStale;
   const int64_t age_ns = clock_->MonotonicNs() - fresh_ns;
   if (age_ns > staleness_ns) return Freshness::kStale;
-  const bool refresh = age_ns > staleness_ns / 2 && !refreshing_.load(std::memory_order_relaxed) &&
-                       !refreshing_.exchange(true);
+  return Fresh(/*refresh_due=*/age_ns > staleness_ns / 2);
+}
+
+// Only one of the readers that find a refresh due is told so.
+ReadIndexTracker::Freshness ReadIndexTracker::Fresh(bool refresh_due) {
+  const bool refresh =
+      refresh_due && !refreshing_.load(std::memory_order_relaxed) && !refreshing_.exchange(true);
   return refresh ? Freshness::kRefreshDue : Freshness::kFresh;
+}
+
+ReadIndexTracker::Freshness ReadIndexTracker::CheckLease(Stripes stripes) {
+  if (!follower_leases()) return Freshness::kStale;
+  if (lease_reads_.load(std::memory_order_relaxed) < kReadsForLease)
+    lease_reads_.fetch_add(1, std::memory_order_relaxed);
+  const int64_t end_ns = lease_.end_ns();
+  if (end_ns == 0 || !lease_.Unmarked(stripes, applied_->index())) return Freshness::kStale;
+  const int64_t left_ns = end_ns - clock_->MonotonicNs();
+  return left_ns > 0 ? Fresh(/*refresh_due=*/left_ns < kRenewBeforeEndNs) : Freshness::kStale;
+}
+
+bool ReadIndexTracker::WantsLease() const {
+  return follower_leases() && !leasing_stopped_.load() &&
+         (read_often_ || lease_reads_.load(std::memory_order_relaxed) >= kReadsForLease);
+}
+
+std::optional<int64_t> ReadIndexTracker::StopLeasing() {
+  leasing_stopped_ = true;
+  const int64_t asked_ns = lease_asked_ns_.load();
+  return asked_ns == ReadQueue::kNever ? std::nullopt : std::optional(asked_ns);
+}
+
+void ReadIndexTracker::SetOptions(const NodeOptions& changed) {
+  mode_ = changed.read_mode;
+  // With a log on disk, every write would wait for the slowest disk.
+  const bool wanted = changed.follower_leases == FollowerLeases::kAuto
+                          ? !options_.log_on_disk
+                          : changed.follower_leases == FollowerLeases::kYes;
+  follower_leases_ = wanted && changed.read_mode == ReadMode::kLease;
 }
 
 void ReadIndexTracker::Ask(Core& core) {
   const int64_t now_ns = clock_->MonotonicNs();
-  if (mode_.load() == ReadMode::kLease && core.LeaseReadAllowed()) {
-    queue_.ConfirmNew(core.commit_index(), now_ns);
-  } else if (const Result<uint64_t> token = core.ReadIndex(); token.ok()) {
-    queue_.Asked(*token, now_ns);
-  }
+  if (mode_.load() == ReadMode::kLease && core.LeaseReadAllowed())
+    return queue_.ConfirmNew(core.commit_index(), now_ns);
+  const bool wants_lease = WantsLease() && core.MayHoldLease();
+  const Result<uint64_t> token = core.ReadIndex(wants_lease);
+  if (!token.ok()) return;
+  queue_.Asked(*token, now_ns);
+  if (!wants_lease) return;
+  lease_.OnAsked(*token, now_ns);
+  lease_asked_ns_ = now_ns;
 }
 
-void ReadIndexTracker::OnAnswers(const Ready& ready) {
+void ReadIndexTracker::OnReady(const Ready& ready) {
+  if (ready.snapshot) lease_.MarkAll(ready.snapshot->index);
+  for (const Entry& entry : ready.entries) {
+    const Envelope envelope = EnvelopeOf(entry);
+    lease_.Mark(entry.index, envelope.stripes, envelope.time);
+  }
+  if (ready.read_states.empty() && ready.read_tokens_dropped.empty()) return;
+  lease_.OnAnswers(ready, clock_->MonotonicNs());
   for (const ReadState& state : ready.read_states) queue_.Answered(state.token, state.index);
   for (const uint64_t token : ready.read_tokens_dropped) queue_.Dropped(token);
 }
 
 void ReadIndexTracker::Publish(const Core& core, int64_t tick_base_ns, bool has_learners) {
   commit_index_.store(core.commit_index(), std::memory_order_release);
+  lease_.Update(core, applied_->index());
   const uint64_t end_tick = core.LeaseEndTick();
   const bool has_lease =
       end_tick == kNoLimit || (end_tick != 0 && mode_.load() == ReadMode::kLease);
@@ -152,8 +203,11 @@ void ReadIndexTracker::TakeFinished(const Core& core, FinishedReads* finished) {
 
 void ReadIndexTracker::TakeExpired(bool may_catch_up, FinishedReads* finished) {
   refreshing_ = false;
-  if (queue_.empty()) return;
   const int64_t now_ns = clock_->MonotonicNs();
+  if (now_ns >= period_end_ns_) {
+    period_end_ns_ = now_ns + kReadPeriodNs;
+    read_often_ = lease_reads_.exchange(0) >= kReadsForLease;
+  }
   queue_.TakeLate(now_ns - options_.leader_wait_ns(), &finished->refused);
   queue_.TakeBehind(now_ns - (may_catch_up ? kCatchUpFactor : 1) * options_.leader_wait_ns(),
                     &finished->refused);

@@ -13,12 +13,14 @@
 #include <cstdint>
 #include <deque>
 #include <limits>
+#include <optional>
 #include <vector>
 
 #include "base/clock.h"
 #include "raft/core/core.h"
 #include "raft/core/types.h"
 #include "raft/node/node_options.h"
+#include "raft/node/read_lease.h"
 #include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
@@ -119,12 +121,14 @@ struct FinishedReads {
 };
 
 // Connects the ReadQueue to the core. Also publishes the lease in atomics, so that ReadAllowed
-// needs no lock.
+// needs no lock, and keeps a follower's ReadLease while its clients read often.
 class ReadIndexTracker {
  public:
   // The collaborators must outlive the tracker.
   ReadIndexTracker(const NodeOptions& options, const AppliedState* applied, Clock* clock)
-      : options_(options), applied_(applied), clock_(clock), mode_(options.read_mode) {}
+      : options_(options), applied_(applied), clock_(clock) {
+    SetOptions(options);
+  }
 
   // --- For any thread ---
   // Returns true if a linearizable read may run now, without asking other nodes.
@@ -133,16 +137,25 @@ class ReadIndexTracker {
     if (until_ns == kAlways) return true;
     return until_ns != 0 && applied_->index() >= commit_index() && clock_->MonotonicNs() < until_ns;
   }
+  bool alone() const { return read_until_ns_.load(std::memory_order_acquire) == kAlways; }
   // kRefreshDue means that the state is fresh, but will soon be stale. The caller must then call
   // Refresh.
   enum class Freshness : uint8_t { kStale, kFresh, kRefreshDue };
   // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns`
   // ago.
   Freshness CheckFreshness(int64_t staleness_ns);
+  // Tells whether this follower's lease covers a client's read of `stripes` that has already
+  // arrived. Each call counts towards the rate at which the follower asks for leases.
+  Freshness CheckLease(Stripes stripes);
+  const ReadLease& lease() const { return lease_; }
+  // Stops asking for leases for good. Returns when this node last asked, if it has.
+  std::optional<int64_t> StopLeasing();
   // Returns a commit index that is at least as high as any that this node has sent to a peer.
   LogIndex commit_index() const { return commit_index_.load(std::memory_order_acquire); }
-  void SetMode(ReadMode mode) { mode_.store(mode); }
+  // Takes NodeOptions::read_mode and follower_leases.
+  void SetOptions(const NodeOptions& changed);
   ReadMode mode() const { return mode_.load(); }
+  bool follower_leases() const { return follower_leases_.load(std::memory_order_relaxed); }
 
   // --- For the driver, under the core's lock ---
   void Add(ReadWaiter* waiter) { queue_.Add(waiter, clock_->MonotonicNs()); }
@@ -150,15 +163,18 @@ class ReadIndexTracker {
   // succeeding.
   void Refresh() { queue_.Refresh(); }
   bool WantsToAsk() const { return queue_.WantsToAsk(); }
+  bool any_waiting() const { return !queue_.empty(); }
   // Asks the core for the index that new reads must see. The core must have received all due ticks,
   // because it measures its lease in ticks.
   void Ask(Core& core);
-  void OnAnswers(const Ready& ready);
+  // Call before the Ready's entries can be acknowledged.
+  void OnReady(const Ready& ready);
+  void OnOpened(LogIndex last_index) { lease_.MarkAll(last_index); }
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.
   void Publish(const Core& core, int64_t tick_base_ns, bool has_learners);
   void TakeFinished(const Core& core, FinishedReads* finished);
-  // Refuses the reads that have waited too long. `may_catch_up` is false if this node cannot apply
-  // new entries.
+  // Call at each tick. Refuses the reads that have waited too long. `may_catch_up` is false if this
+  // node cannot apply new entries.
   void TakeExpired(bool may_catch_up, FinishedReads* finished);
   void TakeAll(FinishedReads* finished) { queue_.TakeAll(&finished->refused); }
 
@@ -170,17 +186,27 @@ class ReadIndexTracker {
   // so reads must still wait until the commit index is applied.
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
+  Freshness Fresh(bool refresh_due);
+  bool WantsLease() const;
+
   const NodeOptions& options_;
   const AppliedState* const applied_;
   Clock* const clock_;
-  std::atomic<ReadMode> mode_;
+  std::atomic<ReadMode> mode_{ReadMode::kLease};
+  std::atomic<bool> follower_leases_{false};
   std::atomic<int64_t> read_until_ns_{0};  // monotonic end of the lease, or 0
   std::atomic<LogIndex> commit_index_{0};
   std::atomic<int64_t> fresh_ns_{ReadQueue::kNever};
   std::atomic<bool> refreshing_{false};  // Limits refreshes to one per tick.
+  std::atomic<int> lease_reads_{0};  // Calls of CheckLease in this period, until there are enough.
+  std::atomic<bool> leasing_stopped_{false};
+  std::atomic<int64_t> lease_asked_ns_{ReadQueue::kNever};
+  ReadLease lease_;
 
   // Guarded by the core's lock.
   ReadQueue queue_;
+  int64_t period_end_ns_ = 0;
+  bool read_often_ = false;  // in the last period
   bool has_lease_ = false;
   LogIndex lease_barrier_ = 0;  // Reads under the current lease need this index applied.
 };

@@ -3,6 +3,14 @@
 #include <algorithm>
 
 namespace kiwi::raft {
+namespace {
+
+// Followers usually answer within a few intervals.
+constexpr runtime::Duration kGoalPollInterval = 2ms;
+// With raft.fsync everysec, members may take up to a second to sync, so they are asked less often.
+constexpr uint64_t kGoalPollsPerQuestion = 10;
+
+}  // namespace
 
 size_t Replicas::With(LogIndex index) const {
   if (index == 0) return connected_;
@@ -107,6 +115,49 @@ bool ReplicaProgress::MajoritySynced(LogIndex index) {
   if (is_majority(membership.voters) && is_majority(membership.voters_outgoing)) return true;
   AskSynced(index);
   return false;
+}
+
+bool ReplicaProgress::Reached(const ReplicaGoal& goal, const Replicas& written,
+                              const Replicas& synced) {
+  if (!goal.synced) return written.With(goal.index) >= goal.replicas;
+  if (goal.own && !log_on_disk()) return true;  // WAITAOF then replies with an error.
+  if (goal.own && OwnSyncedIndex(goal.index) < goal.index) return false;
+  return synced.With(goal.index) >= goal.replicas;
+}
+
+void ReplicaProgress::Ask(const ReplicaGoal& goal) {
+  if (goal.replicas == 0) return;
+  if (goal.synced) return AskSynced(goal.index);
+  if (driver_->leader() != options_.core.id) AskWritten(goal.index);
+}
+
+runtime::Future<Status> ReplicaProgress::WhenReached(const ReplicaGoal& goal) {
+  Ask(goal);
+  MutexLock lock(mu_);
+  if (waiters_.empty()) runtime_->In(kGoalPollInterval, [this] { Poll(1); });
+  return waiters_.emplace_back(goal, runtime::Future<Status>()).second;
+}
+
+void ReplicaProgress::Poll(uint64_t round) {
+  const Replicas written = Acknowledged();
+  const Replicas synced = Synced();
+  std::vector<runtime::Future<Status>> ended;
+  ReplicaGoal highest[2];  // By ReplicaGoal::synced.
+  {
+    MutexLock lock(mu_);
+    std::erase_if(waiters_, [&](const Waiter& waiter) {
+      const auto& [goal, reached] = waiter;
+      const bool ends = reached.cancelled() || Reached(goal, written, synced);
+      if (ends) ended.push_back(reached);
+      if (!ends && goal.replicas > 0 && goal.index >= highest[goal.synced].index)
+        highest[goal.synced] = goal;
+      return ends;
+    });
+    if (!waiters_.empty()) runtime_->In(kGoalPollInterval, [this, round] { Poll(round + 1); });
+  }
+  for (const runtime::Future<Status>& reached : ended) reached.Completion()({});
+  if (round % kGoalPollsPerQuestion != 0) return;
+  for (const ReplicaGoal& goal : highest) Ask(goal);
 }
 
 void ReplicaProgress::OnSyncedReply(NodeId from, LogProgress progress) {

@@ -4,9 +4,12 @@
 
 #include <cstddef>
 #include <map>
+#include <tuple>
+#include <utility>
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/future.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
@@ -33,6 +36,16 @@ class Replicas {
 struct LogProgress {
   LogIndex synced = 0;
   LogIndex written = 0;
+
+  static auto Fields(auto& p) { return std::tie(p.synced, p.written); }
+};
+
+// The condition that ends a WAIT or WAITAOF: how many nodes must have the log up to `index`.
+struct ReplicaGoal {
+  LogIndex index = 0;
+  uint64_t replicas = 0;  // The number of other nodes.
+  bool synced = false;    // The nodes must have synced the log to disk, not just written it.
+  bool own = false;       // If `synced` is set, this node must have synced the log too.
 };
 
 // Thread-safe.
@@ -40,8 +53,8 @@ class ReplicaProgress {
  public:
   // The collaborators must outlive every call.
   ReplicaProgress(const NodeOptions& options, const RaftDriver* driver,
-                  const ReadIndexTracker* reads, LogWriter* writer)
-      : options_(options), driver_(driver), reads_(reads), writer_(writer) {}
+                  const ReadIndexTracker* reads, LogWriter* writer, runtime::Runtime* runtime)
+      : options_(options), driver_(driver), reads_(reads), writer_(writer), runtime_(runtime) {}
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
@@ -67,12 +80,21 @@ class ReplicaProgress {
   // the log is not on a disk. Otherwise asks the members, so that a later call can succeed. Call
   // before anything outside the cluster relies on an entry.
   bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
+  bool Reached(const ReplicaGoal& goal) { return Reached(goal, Acknowledged(), Synced()); }
+  // Asks the members until the goal is reached, or the future is cancelled.
+  runtime::Future<Status> WhenReached(const ReplicaGoal& goal) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 
   void OnSyncedReply(NodeId from, LogProgress progress) KIWI_EXCLUDES(mu_);
   void OnLinkDown(NodeId peer) KIWI_EXCLUDES(mu_);
 
  private:
+  using Waiter = std::pair<ReplicaGoal, runtime::Future<Status>>;
+
+  bool Reached(const ReplicaGoal& goal, const Replicas& written, const Replicas& synced);
+  void Ask(const ReplicaGoal& goal);
+  // Checks all waiters, and repeats itself while any is left. `round` counts the repetitions.
+  void Poll(uint64_t round) KIWI_EXCLUDES(mu_);
   std::vector<NodeId> OtherMembers() const;
   // Returns one position from the last answer of each connected member.
   Replicas Reported(LogIndex LogProgress::* position) const KIWI_EXCLUDES(mu_);
@@ -84,10 +106,12 @@ class ReplicaProgress {
   const RaftDriver* const driver_;
   const ReadIndexTracker* const reads_;
   LogWriter* const writer_;
+  runtime::Runtime* const runtime_;
   Peers* peers_ = nullptr;
 
   mutable Mutex mu_;
   std::map<NodeId, LogProgress> reported_ KIWI_GUARDED_BY(mu_);
+  std::vector<Waiter> waiters_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::raft

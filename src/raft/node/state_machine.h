@@ -121,7 +121,7 @@ class StateMachine {
 
   // Checks whether a forwarded record may enter the log at the cluster's `feature_level`. The rules
   // are the same as for this node's own clients, so that Apply can execute every record. Runs on
-  // the leader's transport thread, and must not block.
+  // a net loop of the leader, and must not block.
   virtual Status CheckForwarded(const RecordReader& /*record*/, uint64_t /*feature_level*/) const {
     return {};
   }

@@ -14,6 +14,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/runtime/runtime.h"
 #include "raft/node/state_machine.h"
 #include "raft/snapshot/wire.h"
 
@@ -43,7 +44,7 @@ class SnapshotSender {
   static constexpr int64_t kForever = -1;
 
   SnapshotSender(const SnapshotTransferOptions& options, StateMachine* machine, SnapshotHost* host,
-                 SnapshotWire* wire, Clock* clock);
+                 ServiceWire* wire, Clock* clock);
 
   void Begin(Message message);
   void CancelAll() { peers_.clear(); }
@@ -80,11 +81,11 @@ class SnapshotSender {
     // time to send Begin; in the other phases, the time at which an ack is overdue (in kStreaming,
     // only while chunks are unacknowledged).
     int64_t due_ms = 0;
-    int64_t backoff_ms = 0;         // length of the pause after the last failure
-    int64_t not_before_ms = 0;      // the time at which the current backoff ends
-    int64_t failed_ms = 0;          // the time of the last failure
-    bool progressed = false;        // a chunk was accepted in this attempt
-    int again = 0;                  // consecutive kAgain acks for the same position
+    std::optional<runtime::Backoff> backoff;  // empty until an attempt fails
+    int64_t not_before_ms = 0;                // the time at which the current backoff ends
+    int64_t failed_ms = 0;                    // the time of the last failure
+    bool progressed = false;                  // a chunk was accepted in this attempt
+    int again = 0;                            // consecutive kAgain acks for the same position
     uint64_t appended_at_open = 0;  // SnapshotHost::AppendedBytes when `reader` was opened
     int64_t started_unix_ms = 0;
     int64_t progressed_unix_ms = 0;
@@ -111,7 +112,7 @@ class SnapshotSender {
   const SnapshotTransferOptions options_;
   StateMachine* const machine_;
   SnapshotHost* const host_;
-  SnapshotWire* const wire_;
+  ServiceWire* const wire_;
   Clock* const clock_;
   RateLimiter limiter_;
   Peers peers_;
@@ -160,7 +161,7 @@ void RateLimiter::Spend(size_t bytes) {
 }
 
 SnapshotSender::SnapshotSender(const SnapshotTransferOptions& options, StateMachine* machine,
-                               SnapshotHost* host, SnapshotWire* wire, Clock* clock)
+                               SnapshotHost* host, ServiceWire* wire, Clock* clock)
     : options_(options), machine_(machine), host_(host), wire_(wire), clock_(clock) {}
 
 void SnapshotSender::Begin(Message message) {
@@ -283,7 +284,7 @@ bool SnapshotSender::Advance(NodeId peer, Outgoing* out, int64_t* wait_ms) {
 }
 
 int64_t SnapshotSender::Poll(uint64_t bytes_per_second) {
-  limiter_.SetRate(bytes_per_second);
+  limiter_.SetRate(!peers_.empty() && host_->QuorumAwaitsSnapshot() ? 0 : bytes_per_second);
   std::erase_if(peers_, [now = NowMs()](const auto& item) {
     return item.second.phase == Phase::kKept && now >= item.second.due_ms;
   });
@@ -411,11 +412,10 @@ void SnapshotSender::Failed(NodeId peer, Outgoing* out, const Status& why, Keep 
   const int64_t now_ms = NowMs();
   // Reset the backoff if this attempt made progress. Keep it if the transfer must start from the
   // beginning, for example because the peer's disk is full.
-  if (std::exchange(out->progressed, false) && keep == Keep::kReader) out->backoff_ms = 0;
-  out->backoff_ms =
-      std::clamp(out->backoff_ms * 2, options_.backoff_min_ms, options_.backoff_max_ms);
+  if ((std::exchange(out->progressed, false) && keep == Keep::kReader) || !out->backoff)
+    out->backoff.emplace(options_.backoff_min_ms * 1ms, options_.backoff_max_ms * 1ms);
   out->failed_ms = now_ms;
-  out->not_before_ms = now_ms + out->backoff_ms;
+  out->not_before_ms = now_ms + out->backoff->NextMs();
   out->phase = Phase::kKept;
   out->due_ms = now_ms + options_.resume_ms;
   out->in_flight.clear();
@@ -449,7 +449,7 @@ class SnapshotReceiver {
   static constexpr int64_t kForever = -1;
 
   SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
-                   SnapshotHost* host, SnapshotWire* wire, Clock* clock);
+                   SnapshotHost* host, ServiceWire* wire, Clock* clock);
 
   // Handles a Begin or a Chunk. After the last chunk it also checks the snapshot and passes it to
   // the host, which may take as long as a restart.
@@ -497,18 +497,19 @@ class SnapshotReceiver {
   const SnapshotTransferOptions options_;
   StateMachine* const machine_;
   SnapshotHost* const host_;
-  SnapshotWire* const wire_;
+  ServiceWire* const wire_;
   Clock* const clock_;
   Incoming incoming_;  // valid only if incoming_.stage is set
   Term newest_term_ = 0;
   // Identifies the last completed snapshot, so that the final ack can be repeated if the sender
-  // missed it.
+  // missed it. That happens only once: a sender that still insists has missed the core's response,
+  // which only another transfer repeats.
   NodeId done_from_ = kNoNode;
   uint64_t done_id_ = 0;
 };
 
 SnapshotReceiver::SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
-                                   SnapshotHost* host, SnapshotWire* wire, Clock* clock)
+                                   SnapshotHost* host, ServiceWire* wire, Clock* clock)
     : options_(options), machine_(machine), host_(host), wire_(wire), clock_(clock) {}
 
 void SnapshotReceiver::OnRequest(NodeId from, std::string_view payload) {
@@ -557,7 +558,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
     return;
   }
   newest_term_ = request.message.term;
-  if (done_from_ == from && done_id_ == request.stream.id) {
+  if (done_from_ == from && std::exchange(done_id_, 0) == request.stream.id) {
     AnswerTo(from, {SnapshotAckState::kDone, request.stream, 0, {}});
     return;
   }
@@ -740,7 +741,7 @@ constexpr int kEventsPerRound = 32;
 }  // namespace
 
 SnapshotTransfer::SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
-                                   SnapshotHost* host, SnapshotWire* wire, Clock* clock)
+                                   SnapshotHost* host, ServiceWire* wire, Clock* clock)
     : options_(options),
       inbox_bytes_max_(kInboxWindows * static_cast<size_t>(options.window_chunks) *
                            (kSnapshotChunkBytes + kSnapshotChunkHeaderMax) +
@@ -756,7 +757,7 @@ SnapshotTransfer::SnapshotTransfer(const SnapshotTransferOptions& options, State
 SnapshotTransfer::~SnapshotTransfer() { Stop(); }
 
 Status SnapshotTransfer::Start() {
-  return thread_.StartLoop("kiwi-snapshot", [this] { Run(); });
+  return thread_.StartLoop([this] { Run(); });
 }
 
 void SnapshotTransfer::Stop() {
@@ -899,7 +900,7 @@ void SnapshotTransfer::Run() {
     Publish();
     if (wait == 0 || events == kEventsPerRound) continue;
     thread_.Sleep(wait == SnapshotSender::kForever
-                      ? ServiceThread::kUntilWoken
+                      ? runtime::Service::kNever
                       : std::chrono::milliseconds(std::min(wait, kWaitMaxMs)));
   }
 }

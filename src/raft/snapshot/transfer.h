@@ -34,8 +34,8 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "raft/core/message.h"
 #include "raft/node/state_machine.h"
 #include "raft/transport/transport.h"
@@ -57,7 +57,7 @@ struct SnapshotTransferOptions {
   size_t unsent_max_bytes = 1 << 20;
   int64_t ack_timeout_ms = 10'000;  // The transfer fails if an ack takes longer.
   // Replaces ack_timeout_ms while the receiver syncs and checks the snapshot. A receiver reports
-  // its progress only between keys, and version 0.9 does not report it at all.
+  // its progress only between keys.
   int64_t finish_timeout_ms = 600'000;
   int64_t resume_ms = 60'000;      // how long both ends keep an interrupted transfer
   int64_t backoff_min_ms = 100;    // first pause before retrying a peer
@@ -81,6 +81,9 @@ class SnapshotHost {
   // index of the core's snapshot. A host that writes checkpoints only on request begins one, and
   // returns kBusy until it is written. Any other error fails the attempt.
   virtual Status ProvideCheckpoint(LogIndex /*index*/) { return {}; }
+  // Returns true if nothing can be committed until a voter has its snapshot. The rate limit, which
+  // protects the clients' traffic, does not apply then.
+  virtual bool QuorumAwaitsSnapshot() { return false; }
   // Returns the total size of the entries that this process has appended to the log.
   virtual uint64_t AppendedBytes() = 0;
   // Passes a received snapshot to the host. SnapshotStage::Finish has succeeded, and
@@ -89,15 +92,6 @@ class SnapshotHost {
   // the snapshot. An error means that the snapshot is not wanted; the sender starts a new stream
   // next time.
   virtual Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) = 0;
-};
-
-// The part of Transport that SnapshotTransfer uses: SendService and service_unsent. Called on the
-// transfer thread.
-class SnapshotWire {
- public:
-  virtual ~SnapshotWire() = default;
-  virtual Status Send(NodeId to, ServiceKind kind, std::string payload) = 0;
-  virtual size_t Unsent(NodeId to, ServiceKind kind) = 0;
 };
 
 // Progress for RAFT.STATUS and INFO.
@@ -118,7 +112,7 @@ class SnapshotTransfer {
  public:
   // All pointers must outlive this object.
   SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
-                   SnapshotHost* host, SnapshotWire* wire, Clock* clock);
+                   SnapshotHost* host, ServiceWire* wire, Clock* clock);
   ~SnapshotTransfer();  // Calls Stop.
   SnapshotTransfer(const SnapshotTransfer&) = delete;
   SnapshotTransfer& operator=(const SnapshotTransfer&) = delete;
@@ -196,7 +190,7 @@ class SnapshotTransfer {
   size_t queued_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   std::vector<SnapshotProgress> progress_ KIWI_GUARDED_BY(mu_);
 
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-snapshot"};
 };
 
 }  // namespace kiwi::raft

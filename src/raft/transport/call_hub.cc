@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/fields.h"
+#include "base/runtime/backoff.h"
 #include "net/connection.h"
 #include "raft/transport/send_queue.h"
 
@@ -30,7 +31,7 @@ size_t UnsentIn(const Link* link, bool bulk) {
 }
 
 Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
-Status NoCallee() { return {StatusCode::kConfig, "it takes no calls"}; }
+Status NoCallee() { return {StatusCode::kConfig, "the called node takes no calls"}; }
 Status NodeStops() { return {StatusCode::kNetwork, "this node is shutting down"}; }
 
 }  // namespace
@@ -67,27 +68,26 @@ void CallHub::FailRemaining() {
 // --- calling ---
 
 void CallHub::Call(CallRequest request, Done done) {
-  const int64_t deadline_ms = MonotonicMs() + request.timeout_ms;
+  const int64_t deadline_ms = MonotonicMs() + request.timeout / 1ms;
   const auto call =
       std::make_shared<OpenCall>(OpenCall{std::move(request), deadline_ms, std::move(done)});
-  if (!mailbox_->Post([this, call] { Begin(std::move(*call)); })) call->done(NodeStops(), false);
+  if (!mailbox_->Post([this, call] { Begin(std::move(*call)); })) call->done({NodeStops()});
 }
 
 void CallHub::Begin(OpenCall call) {
   const size_t bytes = call.request.body->size();
   const bool bulk = call.request.bulk;
   if (bytes > options_.max_message_bytes) {
-    return call.done(Status(StatusCode::kInvalidArgument,
-                            "a request of " + std::to_string(bytes) + " bytes is too long"),
-                     false);
+    return call.done({Status(StatusCode::kInvalidArgument,
+                             "a request of " + std::to_string(bytes) + " bytes is too long")});
   }
-  if (Separated(call.request.peer)) return call.done(CutByFault(), false);
+  if (Separated(call.request.peer)) return call.done({CutByFault()});
   const Result<ChannelPtr> found = ChannelTo(call.request.host, call.request.port);
-  if (!found.ok()) return call.done(found.status(), false);
+  if (!found.ok()) return call.done({found.status()});
   Channel& channel = **found;
   if (channel.calls.size() >= kOpenCallsMax ||
       channel.waiting_bytes[bulk] + UnsentIn(channel.link.get(), bulk) >= kCallLaneBytes) {
-    return call.done(Status(StatusCode::kBusy, "too much is queued for " + channel.address), false);
+    return call.done({Status(StatusCode::kBusy, "too much is queued for " + channel.address)});
   }
   channel.used_ms = MonotonicMs();
   channel.waiting_bytes[bulk] += bytes;
@@ -143,33 +143,35 @@ void CallHub::SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& r
                    .service = request.service,
                    .from = request.peer == kNoNode ? kNoNode : options_.self,
                    .head = request.head};
-  if (channel->local) return Serve(channel, request.bulk, std::move(header), *body);
+  if (channel->local) return Serve(channel, request.bulk, header, *body);
   Write(*channel->link, request.bulk ? kServiceBulk : 0, header, std::move(body));
 }
 
 void CallHub::OnReply(Channel& channel, Header header, std::string body) {
-  if (header.verdict == Verdict::kServed)
-    return Finish(channel, header.id, CallMessage{std::move(header.head), std::move(body)});
-  if (header.verdict == Verdict::kDropped)
-    return Finish(channel, header.id,
-                  Status(StatusCode::kBusy, "too many replies are queued at " + channel.address));
-  const Status refusal = header.verdict == Verdict::kCut ? CutByFault() : NoCallee();
-  Finish(channel, header.id, refusal.WithContext("node " + channel.address), /*arrived=*/false);
+  if (header.code == StatusCode::kOk)
+    return Finish(channel, header.id, {std::move(body), std::move(header.head)});
+  Finish(channel, header.id,
+         {Status(FromWireCode(header.code), std::move(body)), std::move(header.head)});
 }
 
-void CallHub::Finish(Channel& channel, uint64_t id, Result<CallMessage> reply, bool arrived) {
+void CallHub::Finish(Channel& channel, uint64_t id, CallReply reply) {
   const auto found = channel.calls.extract(id);
   if (found.empty()) return;  // The call has timed out.
   const CallRequest& request = found.mapped().request;
-  const bool sent = request.body == nullptr;
-  if (!sent) channel.waiting_bytes[request.bulk] -= request.body->size();
-  found.mapped().done(std::move(reply), sent && arrived);
+  if (request.body != nullptr) channel.waiting_bytes[request.bulk] -= request.body->size();
+  found.mapped().done(std::move(reply));
+}
+
+void CallHub::GiveUp(Channel& channel, uint64_t id, const Status& reason) {
+  const bool sent = channel.calls.at(id).request.body == nullptr;
+  Finish(channel, id,
+         {sent ? Status(StatusCode::kUnknownOutcome, std::string(reason.message())) : reason});
 }
 
 void CallHub::Fail(Channel& channel, const Status& reason) {
   dialed_.erase(channel.address);
   const Status error = reason.WithContext("node " + channel.address);
-  while (!channel.calls.empty()) Finish(channel, channel.calls.begin()->first, error);
+  while (!channel.calls.empty()) GiveUp(channel, channel.calls.begin()->first, error);
 }
 
 // --- serving ---
@@ -184,38 +186,34 @@ void CallHub::Adopt(std::unique_ptr<Link> link) {
   OnEstablished(*channel->link);
 }
 
-void CallHub::Serve(const ChannelPtr& channel, bool bulk, Header header, std::string body) {
+void CallHub::Serve(const ChannelPtr& channel, bool bulk, const Header& header, std::string body) {
   const auto callee = callees_.find(header.service);
-  if (callee == callees_.end() || Separated(header.from)) {
-    const Verdict verdict = callee == callees_.end() ? Verdict::kNoCallee : Verdict::kCut;
-    return SendReply(*channel, bulk,
-                     {.id = header.id, .service = header.service, .verdict = verdict}, {});
-  }
+  if (callee == callees_.end()) return SendReply(*channel, bulk, header.id, {NoCallee()});
+  if (Separated(header.from)) return SendReply(*channel, bulk, header.id, {CutByFault()});
   auto reply = [this, mailbox = mailbox_, weak = std::weak_ptr(channel), id = header.id,
-                bulk](CallMessage message) {
+                bulk](CallReply message) {
     mailbox->Post([this, weak, id, bulk, message = std::move(message)]() mutable {
-      if (const ChannelPtr alive = weak.lock())
-        SendReply(*alive, bulk, {.id = id, .head = std::move(message.head)},
-                  std::move(message.body));
+      if (const ChannelPtr alive = weak.lock()) SendReply(*alive, bulk, id, std::move(message));
     });
   };
-  callee->second->OnCall({std::move(header.head), std::move(body)}, std::move(reply));
+  callee->second->OnCall(header.head, std::move(body), std::move(reply));
 }
 
-void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string body) {
-  if (channel.local) return OnReply(channel, std::move(header), std::move(body));
+void CallHub::SendReply(Channel& channel, bool bulk, uint64_t id, CallReply reply) {
+  if (channel.local) return Finish(channel, id, std::move(reply));
   Link& link = *channel.link;
   if (!link.established()) return;
   // One bulk reply can fill its Lane, which must not end the other calls on this connection.
   const size_t unsent = UnsentIn(&link, bulk);
   if (unsent >= kCallLaneBytes + (bulk ? options_.max_message_bytes : 0))
     return link.Close(LinkError::kReset, Status(StatusCode::kBusy, "the caller reads too slowly"));
-  if (unsent >= kCallLaneBytes && body.size() > kSmallReplyBytes) {
-    header = {.id = header.id, .verdict = Verdict::kDropped};
-    body = std::string();
-  }
-  Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply, header,
-        std::make_shared<const std::string>(std::move(body)));
+  if (unsent >= kCallLaneBytes && reply.body.ok() && reply.body->size() > kSmallReplyBytes)
+    reply = {Status(StatusCode::kUnknownOutcome, "too many replies are queued at the called node")};
+  const Status status = reply.body.status();
+  Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply,
+        {.id = id, .code = status.code(), .head = std::move(reply.head)},
+        std::make_shared<const std::string>(status.ok() ? *std::move(reply.body)
+                                                        : std::string(status.message())));
 }
 
 // --- connections ---
@@ -255,7 +253,7 @@ void CallHub::OnLinkService(Link& link, ServiceKind kind, std::string&& payload)
     Header header = std::move(*announced);
     announced.reset();
     if (link.dialed()) return OnReply(*channel, std::move(header), std::move(payload));
-    return Serve(channel, bulk, std::move(header), std::move(payload));
+    return Serve(channel, bulk, header, std::move(payload));
   }
   std::string_view in = payload;
   Header header;
@@ -308,7 +306,7 @@ void CallHub::Tick(int64_t now_ms) {
     for (auto next = channel->calls.begin(); next != channel->calls.end();) {
       const auto& [id, call] = *next++;
       if (now_ms <= call.deadline_ms) continue;
-      Finish(*channel, id,
+      GiveUp(*channel, id,
              Status(StatusCode::kNetwork, "node " + address + " did not answer in time"));
     }
   }

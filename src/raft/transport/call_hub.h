@@ -70,17 +70,16 @@ class CallHub final : public Calls, private LinkOwner {
     int64_t deadline_ms = 0;
     Done done;
   };
-  enum class Verdict : uint8_t { kServed, kNoCallee, kCut, kDropped };
   // Metadata of a request or reply. The header is sent as a service message of its own, just before
   // the body.
   struct Header {
     uint64_t id = 0;
     CallService service = CallService::kIdentity;
     NodeId from = kNoNode;  // The caller's node id. Set only if CallRequest::peer is set.
-    Verdict verdict = Verdict::kServed;
+    StatusCode code = StatusCode::kOk;  // Unless it is kOk, the body is the error's message.
     std::string head = {};
 
-    static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.verdict, h.head); }
+    static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.code, h.head); }
   };
   // A connection and its open calls. It exists from the first attempt to connect. Calls to this
   // node itself use a channel without a link.
@@ -101,13 +100,15 @@ class CallHub final : public Calls, private LinkOwner {
   Result<ChannelPtr> ChannelTo(const std::string& host, int port);
   void OnConnected(const ChannelPtr& channel, const net::ConnectResult& result);
   void SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& request);
-  static void Finish(Channel& channel, uint64_t id, Result<CallMessage> reply, bool arrived = true);
+  static void Finish(Channel& channel, uint64_t id, CallReply reply);
+  // Ends a call that will get no reply.
+  static void GiveUp(Channel& channel, uint64_t id, const Status& reason);
   static void OnReply(Channel& channel, Header header, std::string body);
   void Fail(Channel& channel, const Status& reason);
 
   // The callee's side.
-  void Serve(const ChannelPtr& channel, bool bulk, Header header, std::string body);
-  void SendReply(Channel& channel, bool bulk, Header header, std::string body);
+  void Serve(const ChannelPtr& channel, bool bulk, const Header& header, std::string body);
+  void SendReply(Channel& channel, bool bulk, uint64_t id, CallReply reply);
 
   void Write(Link& link, ServiceKind bits, const Header& header,
              std::shared_ptr<const std::string> body);
@@ -120,7 +121,6 @@ class CallHub final : public Calls, private LinkOwner {
   bool Isolated() const { return Separated(kNonMember); }
 
   PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kNonMember}; }
-  Status OnIntroduced(Link& /*link*/, const PeerIdentity& /*peer*/) override { return {}; }
   void OnEstablished(Link& link) override;
   void OnLinkMessage(Link& /*link*/, Message&& /*message*/) override {}
   void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;

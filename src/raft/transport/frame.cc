@@ -15,7 +15,7 @@ namespace kiwi::raft {
 
 namespace {
 
-constexpr uint8_t kFlagsKnown = kFrameMore | kFrameLz4 | kFrameLow;
+constexpr uint8_t kFrameFlagsKnown = kFrameMore | kFrameLz4 | kFrameLow;
 constexpr size_t kCrcOffset = 12;
 
 template <typename T>
@@ -70,7 +70,7 @@ Result<ParsedFrame> ParseFrame(std::string_view in, size_t payload_bytes_max) {
   }
   // Validate the header first, so that a damaged length does not make the link wait for a payload.
   if (type < static_cast<uint8_t>(FrameType::kHello) ||
-      type > static_cast<uint8_t>(FrameType::kService) || (frame.flags & ~kFlagsKnown) != 0 ||
+      type > static_cast<uint8_t>(FrameType::kService) || (frame.flags & ~kFrameFlagsKnown) != 0 ||
       reserved != 0) {
     return Corrupt("not a frame: type " + std::to_string(type) + ", flags " +
                    std::to_string(frame.flags));

@@ -18,7 +18,7 @@ namespace kiwi::raft {
 
 inline constexpr size_t kFrameHeaderBytes = 16;
 inline constexpr size_t kFrameBytesMax = 1 << 20;
-inline constexpr uint32_t kProtocolVersion = 2;
+inline constexpr uint32_t kProtocolVersion = 5;
 
 enum class FrameType : uint8_t {
   // Frames of the handshake (handshake.h), in this order.
@@ -81,7 +81,7 @@ Result<std::string_view> FramePayload(const Frame& frame, std::string* scratch);
 // Compresses `raw` into *out with LZ4. Returns false if that saves less than an eighth of the size.
 bool CompressPayload(std::string_view raw, std::string* out);
 
-enum class StreamKind : uint8_t { kMessages = 1, kService = 2, kCalls = 3 };
+enum class StreamKind : uint8_t { kMessages = 1, kService = 2, kCalls = 3, kData = 4 };
 
 // Maximum payload until the handshake is finished.
 inline constexpr size_t kHandshakeBytesMax = 512;
@@ -99,7 +99,7 @@ struct SharedBytes {
 
 // The encoded entries of an append message. They are split into frames, checksummed and compressed
 // only once, and the result is shared by all peers. Large payloads are sent without copying. Used
-// only on the transport's thread.
+// only on the data loop.
 class EntriesBody {
  public:
   // `entries` must not be empty.

@@ -13,7 +13,11 @@ namespace {
 
 constexpr std::string_view kMagic = "KIWIPEER";
 
-Status Corrupt(const char* what) { return {StatusCode::kCorruption, what}; }
+constexpr char kVersionAdvice[] =
+    ". These versions of Kiwi cannot form one cluster; move the data through a backup, as "
+    "docs/guides/upgrade.md describes";
+
+Status BadHandshake(const char* what) { return {StatusCode::kCorruption, what}; }
 Status Refused(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
 std::string DrawNonce() {
@@ -60,7 +64,8 @@ std::string Handshake::Write(FrameType type, uint8_t kind, std::string_view cont
 Result<std::string_view> Handshake::Read(const Frame& frame) {
   const bool refuses = side_ == Side::kDialer && frame.type == FrameType::kRefuse;
   if (refuses && awaited_ != FrameType::kWelcome) return ReadRefusal(frame);
-  if (frame.type != awaited_ && !refuses) return Corrupt("a frame out of turn in the handshake");
+  if (frame.type != awaited_ && !refuses)
+    return BadHandshake("a frame out of turn in the handshake");
   if (frame.type == FrameType::kHello) {
     KIWI_RETURN_IF_ERROR(ReadHello(frame.payload));
     return std::string_view();
@@ -74,23 +79,23 @@ Result<std::string_view> Handshake::Read(const Frame& frame) {
 
 Status Handshake::ReadHello(std::string_view payload) {
   uint32_t version = 0;
-  if (!payload.starts_with(kMagic)) return Corrupt("not a handshake of Kiwi");
+  if (!payload.starts_with(kMagic)) return BadHandshake("not a handshake of Kiwi");
   payload.remove_prefix(kMagic.size());
-  if (!GetFixed(&payload, &version)) return Corrupt("a handshake is cut short");
+  if (!GetFixed(&payload, &version)) return BadHandshake("a handshake is cut short");
   if (version == kProtocolVersion) return ReadNonce(payload);
   return {StatusCode::kSerialization, "the peer speaks protocol version " +
                                           std::to_string(version) + "; this node speaks version " +
-                                          std::to_string(kProtocolVersion)};
+                                          std::to_string(kProtocolVersion) + kVersionAdvice};
 }
 
 Status Handshake::ReadNonce(std::string_view payload) {
-  if (payload.size() != kNonceBytes) return Corrupt("a handshake does not decode");
+  if (payload.size() != kNonceBytes) return BadHandshake("a handshake does not decode");
   other_nonce() = payload;
   return {};
 }
 
 Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
-  if (frame.payload.size() < kMacBytes) return Corrupt("a handshake does not decode");
+  if (frame.payload.size() < kMacBytes) return BadHandshake("a handshake does not decode");
   const std::string_view content = frame.payload.substr(0, frame.payload.size() - kMacBytes);
   const std::string_view mac = frame.payload.substr(content.size());
   const Side writer = side_ == Side::kDialer ? Side::kListener : Side::kDialer;
@@ -119,7 +124,7 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
 Status Handshake::ReadRefusal(const Frame& frame) const {
   if (frame.kind == static_cast<uint8_t>(Refusal::kVersion)) {
     return Refused("the peer speaks another version of the protocol than " +
-                   std::to_string(kProtocolVersion));
+                   std::to_string(kProtocolVersion) + kVersionAdvice);
   }
   const std::string whom = wanted_ == kNoNode ? "" : ", or is not node " + std::to_string(wanted_);
   return Refused("the peer has another raft.secret" + whom);

@@ -18,8 +18,8 @@
 namespace kiwi::raft {
 namespace {
 
-// Value for TCP_NOTSENT_LOWAT. It keeps the kernel's backlog of unsent data small, because a
-// heartbeat cannot overtake that backlog.
+// Value for TCP_NOTSENT_LOWAT. It keeps the kernel's backlog of unsent data small, because an
+// acknowledgement cannot overtake that backlog.
 constexpr int kNotSentLowWater = 256 << 10;
 
 // Maximum number of pings and pongs per link that an injected fault may delay. Further ones are
@@ -124,8 +124,18 @@ void Link::Pump() {
   if (counters_ == nullptr || (bytes == 0 && done == 0)) return;
   Bump<uint64_t>(counters_->bytes_sent, bytes);
   Bump<uint64_t>(
-      stream() == StreamKind::kMessages ? counters_->messages_sent : counters_->services_sent,
-      done);
+      stream() == StreamKind::kService ? counters_->services_sent : counters_->messages_sent, done);
+}
+
+void Link::MoveTo(net::Loop& loop, std::function<void()> arrived) {
+  owner_ = nullptr;
+  connection_->SetHandler(nullptr);
+  connection_->MoveTo(loop, [this, arrived = std::move(arrived)](net::Connection& connection) {
+    connection.Pin();
+    connection.SetHandler(this);
+    arrived();
+    OnInput(connection);  // Frames may have come along with the end of the handshake.
+  });
 }
 
 void Link::OnDrained(net::Connection& /*connection*/) { Pump(); }
@@ -198,7 +208,7 @@ void Link::OnInput(net::Connection& connection) {
   // LoginThrottle suspends the connection in order to delay the answer to an authentication
   // attempt. Do not parse frames while it is suspended: reacting to one would reveal early whether
   // the attempt was successful.
-  while (!down_ && !connection.suspended()) {
+  while (!down_ && owner_ != nullptr && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;
     const Result<ParsedFrame> parsed =
@@ -281,7 +291,7 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   }
   if (!dialed_) {
     stream_ = static_cast<StreamKind>(frame.kind);
-    if (stream_ < StreamKind::kMessages || stream_ > StreamKind::kCalls) {
+    if (stream_ < StreamKind::kMessages || stream_ > StreamKind::kData) {
       return Unexpected("a handshake for an unknown kind of stream");
     }
   }
@@ -333,14 +343,16 @@ Status Link::OnPong(std::string_view payload) {
 }
 
 Status Link::OnMessageFrame(const Frame& frame, Assembly& lane) {
-  if (stream() != StreamKind::kMessages || dialed_)
+  const bool data = stream() == StreamKind::kData;
+  if (!data && (stream() != StreamKind::kMessages || dialed_))
     return Unexpected("a message on another stream");
-  if (lane.message.has_value()) return Unexpected("a message within another");
+  if (lane.message.has_value() || lane.in_service) return Unexpected("a message within another");
   KIWI_ASSIGN_OR_RETURN(const std::string_view payload, FramePayload(frame, &scratch_));
   KIWI_ASSIGN_OR_RETURN(Message message, DecodeMessage(payload));
   if (message.from != peer_ || message.to != options_.self) {
     return Unexpected("a message from or to another node");
   }
+  if (UsesDataLink(message.type) != data) return Unexpected("a message on another stream");
   if (!message.entries.empty()) return Unexpected("a message with entries in its head");
   if ((frame.flags & kFrameMore) != 0) {
     lane.message = std::move(message);
@@ -369,13 +381,15 @@ void Link::Deliver(Message&& message) {
 }
 
 Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
-  if (stream() == StreamKind::kMessages) return Unexpected("a service message on another stream");
+  const bool data = stream() == StreamKind::kData;
+  if (stream() == StreamKind::kMessages || data != ((frame.kind & kServiceData) != 0))
+    return Unexpected("a service message on another stream");
   const bool reply = (frame.kind & kServiceReply) != 0;
   const bool bulk = (frame.kind & kServiceBulk) != 0;
-  if (reply != dialed_ || bulk != ((frame.flags & kFrameLow) != 0)) {
+  if ((reply != dialed_ && !data) || bulk != ((frame.flags & kFrameLow) != 0)) {
     return Unexpected("a service message in the wrong direction or lane");
   }
-  if (lane.in_service && lane.kind != frame.kind)
+  if (lane.message.has_value() || (lane.in_service && lane.kind != frame.kind))
     return Unexpected("a service message within another");
   KIWI_ASSIGN_OR_RETURN(const std::string_view payload, FramePayload(frame, &scratch_));
   const size_t bytes_max = options_.max_message_bytes;
@@ -389,7 +403,8 @@ Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
   lane.kind = frame.kind;
   lane.in_service = more;
   if (lane.in_service) return Status::Ok();
-  if (counters_ != nullptr) Bump<uint64_t>(counters_->services_received, 1);
+  if (counters_ != nullptr)
+    Bump<uint64_t>(data ? counters_->messages_received : counters_->services_received, 1);
   owner_->OnLinkService(*this, frame.kind, std::exchange(lane.payload, {}));
   return Status::Ok();
 }

@@ -1,5 +1,5 @@
 // Connections between nodes. A Link runs the handshake, sends and receives frames, and checks that
-// the peer is alive. LinkSecurity adds TLS before that. Used only on the transport's loop.
+// the peer is alive. LinkSecurity adds TLS before that. Used only on the connection's loop.
 #pragma once
 
 #include <atomic>
@@ -27,8 +27,7 @@ namespace kiwi::raft {
 
 class Link;
 
-// Per-peer counters. Only the transport's loop writes them, except that any thread may count a
-// dropped message. Any thread may read them.
+// Per-peer counters. Thread-safe.
 struct PeerCounters {
   std::atomic<int64_t> rtt_us{-1}, last_contact_ms{-1}, connected_since_ms{-1};
   std::atomic<uint64_t> bytes_sent{0}, bytes_received{0}, messages_sent{0}, messages_received{0},
@@ -40,12 +39,14 @@ struct PeerCounters {
 class LinkOwner {
  public:
   virtual ~LinkOwner() = default;
+  // The next three methods belong to the handshake, so an owner of established links needs none.
+  //
   // Returns the identity that this node sends to the peer. Called once both ends have proven that
   // they know the secret.
-  virtual PeerIdentity Introduce(const Link& link) = 0;
+  virtual PeerIdentity Introduce(const Link& /*link*/) { return {}; }
   // Receives the peer's identity. An error refuses the connection with that reason.
-  virtual Status OnIntroduced(Link& link, const PeerIdentity& peer) = 0;
-  virtual void OnEstablished(Link& link) = 0;
+  virtual Status OnIntroduced(Link& /*link*/, const PeerIdentity& /*peer*/) { return {}; }
+  virtual void OnEstablished(Link& /*link*/) {}
   virtual void OnLinkMessage(Link& link, Message&& message) = 0;
   virtual void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) = 0;
   // Reports that the link is closed. Called once, inside Link::Close or by the loop. The only
@@ -87,7 +88,10 @@ class Link final : public net::Connection::Handler {
   // Sets the refusal code to send to the peer. Call from LinkOwner::OnIntroduced before returning
   // an error.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
-  // SetOwner and SetQueue are called from LinkOwner::OnEstablished.
+  // Moves the link to `loop` for good. It has no owner until `arrived` calls SetOwner there. If the
+  // connection breaks on the way, `arrived` is destroyed without a call, and so must own the link.
+  void MoveTo(net::Loop& loop, std::function<void()> arrived);
+  // MoveTo, SetOwner and SetQueue are called from LinkOwner::OnEstablished.
   void SetOwner(LinkOwner* owner) { owner_ = owner; }
   void SetQueue(std::shared_ptr<SendQueue> queue) { queue_ = std::move(queue); }
   const std::shared_ptr<SendQueue>& queue() const { return queue_; }
@@ -103,6 +107,7 @@ class Link final : public net::Connection::Handler {
   // Closes the link at once, even if a refusal is still being sent.
   void Evict(const Status& reason);
   void Pump();
+  void WriteNow() { connection_->WriteNow(); }
   void ReleaseProbes();  // Handles the pings and pongs whose injected delay has ended.
   bool WantsPump();      // True if frames are waiting, and may be sent now.
   void Tick(int64_t now_ms);
@@ -154,7 +159,7 @@ class Link final : public net::Connection::Handler {
   void CloseFor(const Status& reason);
   void Down(LinkError error, const Status& reason);
 
-  LinkOwner* owner_;
+  LinkOwner* owner_;  // null during a move
   const TransportOptions& options_;
   net::Connection* connection_;  // null once the connection is gone
   const bool dialed_;

@@ -22,12 +22,10 @@ size_t BytesOf(const Message& message) {
 
 }  // namespace
 
-// All appends use the low lane, even empty ones, because the receiver would reject an append that
-// overtook another.
+// A kCommit shares the low lane with the appends, because it must not overtake its entries.
 Lane SendQueue::LaneOf(const Message& message) {
-  return message.type == MessageType::kAppend || message.type == MessageType::kSnapshot
-             ? Lane::kLow
-             : Lane::kHigh;
+  return message.type == MessageType::kAppend || message.type == MessageType::kCommit ? Lane::kLow
+                                                                                      : Lane::kHigh;
 }
 
 Status SendQueue::Push(Message message, const fault::LinkVerdict& verdict) {
@@ -36,6 +34,14 @@ Status SendQueue::Push(Message message, const fault::LinkVerdict& verdict) {
   item.is_message = true;
   item.bytes = BytesOf(message);
   item.message = std::move(message);
+  MutexLock lock(mu_);
+  if (item.message.type == MessageType::kCommit && !item.message.awaits_commit) {
+    const int64_t due_ns = delayed_commit_ ? delayed_commit_->due_ns
+                                           : SystemClock().MonotonicNs() + options_.commit_delay_ns;
+    delayed_commit_ = {std::move(item), verdict, due_ns};
+    return {};
+  }
+  if (item.lane == Lane::kLow) delayed_commit_.reset();  // This message has the commit index too.
   return Add(std::move(item), verdict);
 }
 
@@ -50,12 +56,12 @@ Status SendQueue::Push(ServiceKind kind, std::shared_ptr<const std::string> payl
   item.kind = kind;
   item.bytes = kItemOverhead + payload->size();
   item.payload = std::move(payload);
+  MutexLock lock(mu_);
   return Add(std::move(item), verdict);
 }
 
 Status SendQueue::Add(Item item, const fault::LinkVerdict& verdict) {
   const auto lane = static_cast<size_t>(item.lane);
-  MutexLock lock(mu_);
   if (closed_) return Status(StatusCode::kNetwork, "the connection to the peer is gone");
   LaneState& state = lanes_[lane];
   if (state.count > 0 && (state.count >= options_.count_max[lane] ||
@@ -132,13 +138,22 @@ void SendQueue::Begin(Cursor& cursor, Item item) {
   AppendFrame(frame, &head_);
 }
 
-size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* window) {
-  {
-    MutexLock lock(mu_);
-    for (Item item; held_.PopDue(connection.loop(), &item);) {
-      lanes_[static_cast<size_t>(item.lane)].items.push_back(std::move(item));
-    }
+void SendQueue::ReleaseDue(net::Loop& loop) {
+  MutexLock lock(mu_);
+  if (delayed_commit_ && delayed_commit_->due_ns > SystemClock().MonotonicNs()) {
+    loop.WakeAt(delayed_commit_->due_ns);
+  } else if (delayed_commit_) {
+    // If the queue refuses it, the next heartbeat carries the commit index.
+    (void)Add(std::move(delayed_commit_->item), delayed_commit_->verdict);
+    delayed_commit_.reset();
   }
+  if (held_.empty()) return;
+  for (Item item; held_.PopDue(loop, &item);)
+    lanes_[static_cast<size_t>(item.lane)].items.push_back(std::move(item));
+}
+
+size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* window) {
+  ReleaseDue(connection.loop());
   size_t done_count = 0;
   // Count the written bytes here instead of rereading unsent_bytes(). A closing connection discards
   // its output, so this loop would otherwise run for as long as the queue is refilled.
@@ -155,7 +170,7 @@ size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* 
     Cursor& cursor = cursors_[static_cast<size_t>(lane)];
     const Emitted emitted = cursor.payload != nullptr ? EmitServiceFrame(lane, cursor, connection)
                                                       : EmitMessageFrame(cursor, connection);
-    handed += emitted.bytes;
+    handed += std::max(emitted.bytes, emitted.raw_bytes);
     window->Sent(emitted.raw_bytes);
     high_in_a_row_ = lane == Lane::kLow ? 0 : high_in_a_row_ + emitted.bytes;
     Sent(lane, cursor, emitted.raw_bytes, emitted.done);

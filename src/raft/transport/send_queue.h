@@ -1,5 +1,5 @@
 // Messages waiting to be sent on one connection, in two FIFO queues (lanes) of different priority.
-// Any thread adds messages; the transport's loop sends their frames. The high lane goes first, but
+// Any thread adds messages; the connection's loop sends their frames. The high lane goes first, but
 // after each megabyte one frame of the low lane is sent.
 #pragma once
 
@@ -9,6 +9,7 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -74,8 +75,8 @@ class DelayLine {
 };
 
 // Limits the bytes that have been sent but not yet processed by the peer. Bytes are counted before
-// compression, because compressed data can expand a thousandfold on the peer, and a heartbeat must
-// wait until all of it is processed. Used only by the transport's loop.
+// compression, because compressed data can expand a thousandfold on the peer, and later messages
+// must wait until all of it is processed. Used only by the connection's loop.
 class SendWindow {
  public:
   explicit SendWindow(size_t bytes_max) : bytes_max_(bytes_max) {}
@@ -105,11 +106,12 @@ enum class Lane : uint8_t { kHigh = 0, kLow = 1 };
 struct SendQueueOptions {
   // Limits per lane. An empty lane accepts one item of any size.
   size_t bytes_max[2] = {64 << 20, 64 << 20};
-  // If false, the high lane is sent even while the SendWindow is full, so that heartbeats and votes
-  // are not held up.
+  // If false, the high lane is sent even while the SendWindow is full, so that heartbeats and
+  // acknowledgements are not held up.
   bool window_for_high = false;
   size_t count_max[2] = {1 << 20, 1 << 20};
   BodyOptions body;
+  int64_t commit_delay_ns = 0;  // See TransportOptions::commit_delay_us.
 };
 
 class SendQueue {
@@ -129,8 +131,9 @@ class SendQueue {
   void Close();                    // drops all items and accepts no more
 
   // --- For the loop's thread ---
-  // Writes frames to the connection until it has `backlog` unsent bytes or the window is full.
-  // Returns the number of completely sent messages.
+  // Writes frames to the connection until it has `backlog` unsent bytes or the window is full. New
+  // frames count with their size before compression, which bounds the work of a call. Returns the
+  // number of completely sent messages.
   size_t Pump(net::Connection& connection, size_t backlog, SendWindow* window);
   bool HasFrames(const SendWindow& window);  // true if Pump would send something
 
@@ -160,8 +163,17 @@ class SendQueue {
     bool compress = false;
   };
 
+  // A kCommit that waits for an append to supersede it.
+  struct DelayedCommit {
+    Item item;
+    fault::LinkVerdict verdict;
+    int64_t due_ns = 0;
+  };
+
   static Lane LaneOf(const Message& message);
-  Status Add(Item item, const fault::LinkVerdict& verdict);
+  Status Add(Item item, const fault::LinkVerdict& verdict) KIWI_REQUIRES(mu_);
+  // Moves the delayed items whose time has come to their lanes.
+  void ReleaseDue(net::Loop& loop) KIWI_EXCLUDES(mu_);
   bool Open(Lane lane, const SendWindow& window) const {
     return !window.Full() || (lane == Lane::kHigh && !options_.window_for_high);
   }
@@ -185,6 +197,7 @@ class SendQueue {
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
   LaneState lanes_[2] KIWI_GUARDED_BY(mu_);
   DelayLine<Item> held_ KIWI_GUARDED_BY(mu_);
+  std::optional<DelayedCommit> delayed_commit_ KIWI_GUARDED_BY(mu_);
 
   // --- the loop's thread ---
   Cursor cursors_[2];

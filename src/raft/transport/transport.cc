@@ -9,90 +9,56 @@
 #include <iterator>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
-#include <unordered_map>
 #include <utility>
 #include <vector>
 
 #include "base/log.h"
 #include "base/mutex.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "net/connector.h"
 #include "net/listener.h"
 #include "net/loop.h"
 #include "raft/transport/call_hub.h"
 #include "raft/transport/link.h"
+#include "raft/transport/link_set.h"
 #include "raft/transport/send_queue.h"
 
 namespace kiwi::raft {
 
-// State of the attempts to open one of a peer's two streams. Used only by the loop.
+// State of the attempts to open one connection to a peer.
 struct Dial {
-  Link* link = nullptr;  // set once the connection exists
+  StreamKind stream = StreamKind::kMessages;
+  std::weak_ptr<LinkSet::Record> record;  // Expires once the connection is gone.
   bool connecting = false;
-  bool elsewhere = false;  // using PeerAddress::other_host
-  int64_t next_ms = 0;     // earliest time of the next attempt
-  int64_t backoff_ms = 0;
-  int failures = 0;  // consecutive
-  bool was_connected = false;
-  int64_t connected_since_ms = 0;
-  std::string last_error;  // last logged error, so that repeats are not logged
+  bool elsewhere = false;                   // using PeerAddress::other_host
+  int64_t next_ms = 0;                      // earliest time of the next attempt
+  std::optional<runtime::Backoff> backoff;  // empty until the first attempt
+  int failures = 0;                         // consecutive
+  std::optional<int64_t> connected_ms;      // when an attempt last succeeded
+  std::string last_error;                   // last logged error, so that repeats are not logged
 };
 
-enum class QueueUse : uint8_t { kMessages = 0, kRequests = 1, kReplies = 2 };
+// Base class, so that these members exist before the LinkSet that refers to them.
+class TransportState {
+ protected:
+  TransportState(const TransportOptions& options, TransportHandler* handler);
 
-// A known node: its address, its send queues, and the attempts to connect to it.
-class Peer {
- public:
-  Peer(PeerAddress a, std::shared_ptr<PeerCounters> c)
-      : address(std::move(a)), counters(std::move(c)), disk_id(address.disk_id) {}
-
-  const PeerAddress address;                     // address.disk_id may be outdated; use `disk_id`
-  const std::shared_ptr<PeerCounters> counters;  // kept when the address changes
-
-  // --- any thread ---
-  bool At(PeerAddress a) const {
-    a.disk_id = address.disk_id;
-    return a == address;
-  }
-  // Returns true if `log` is the disk id that the cluster expects of this peer, or if it expects
-  // none.
-  bool Accepts(uint64_t log) const {
-    const uint64_t known = disk_id.load(std::memory_order_acquire);
-    return known == 0 || known == log;
-  }
-
-  std::shared_ptr<SendQueue> queue(QueueUse use) const {
-    MutexLock lock(mu_);
-    return queues_[static_cast<size_t>(use)];
-  }
-  void SetQueue(QueueUse use, std::shared_ptr<SendQueue> queue) {
-    MutexLock lock(mu_);
-    queues_[static_cast<size_t>(use)] = std::move(queue);
-  }
-  // Drops the queue for `use` if it is still `queue`. A newer connection may already have replaced
-  // it.
-  void DropQueue(QueueUse use, const std::shared_ptr<SendQueue>& queue) {
-    MutexLock lock(mu_);
-    if (queues_[static_cast<size_t>(use)] == queue) queues_[static_cast<size_t>(use)].reset();
-  }
-  std::atomic<uint64_t> disk_id;         // from the last SetPeers; 0: any
-  std::atomic<bool> unreachable{false};  // true if a call to OnUnreachable is pending
-  std::atomic<BreakerState> breaker{BreakerState::kClosed};
-
-  // --- the loop's thread ---
-  Dial& dial(StreamKind stream) { return dials[stream == StreamKind::kMessages ? 0 : 1]; }
-  Dial dials[2];
-  bool gone = false;  // removed from the table
-
- private:
-  mutable Mutex mu_;
-  std::shared_ptr<SendQueue> queues_[3] KIWI_GUARDED_BY(mu_);
+  const TransportOptions options_;
+  TransportHandler* const handler_;
+  fault::LinkFaults no_faults_;
+  fault::LinkFaults& faults_;
+  net::Loop own_loop_;
+  net::Resolver resolver_;  // Posts to the loop, so it must be destroyed first.
+  LinkSecurity security_;
+  LinkContext shared_{options_, handler_, faults_, security_};
 };
 
-// Holds the table of peers, which all threads use, and the links, which only the loop uses.
-class Transport::Impl final : public LinkOwner {
+// Holds the table of peers, which all threads use, and the links of the transport's loop.
+class Transport::Impl final : private TransportState, public LinkSet {
  public:
   struct Group {
     uint64_t cluster_id = 0;
@@ -104,6 +70,7 @@ class Transport::Impl final : public LinkOwner {
   ~Impl() override;
 
   // These implement the methods of Transport with the same names.
+  void SetDataLoop(net::Loop* loop) { data_.emplace(&shared_, loop); }
   Status Start();
   void Stop();
   int port() const;
@@ -112,86 +79,60 @@ class Transport::Impl final : public LinkOwner {
   void Send(Message message);
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   size_t service_unsent(NodeId to, ServiceKind kind) const;
+  void FlushData();
   Calls& calls() { return calls_; }
   std::vector<PeerLinkStats> stats() const;
   std::array<uint64_t, kLinkErrors> refused() const;
 
-  // --- LinkOwner ---
-  PeerIdentity Introduce(const Link& link) override;
-  Status OnIntroduced(Link& link, const PeerIdentity& peer) override;
-  void OnEstablished(Link& link) override;
-  void OnLinkMessage(Link& link, Message&& message) override;
-  void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;
-  void OnLinkDown(Link& link, LinkError error, const Status& reason) override;
-  void OnLinkGone(Link& link) override;
-
  private:
-  // An incoming message that is being delayed by an injected fault.
-  struct Incoming {
-    bool is_message = false;
-    Message message;
-    ServiceKind kind = 0;
-    std::string payload;
-  };
-  struct Record {
-    std::unique_ptr<Link> link;
-    // Null for an accepted link that is not identified yet.
-    std::shared_ptr<Peer> peer;
-    DelayLine<Incoming> held;
-  };
   using AcceptedKey = std::pair<NodeId, StreamKind>;
 
   // --- any thread ---
   Group group() const;
   std::shared_ptr<Peer> FindPeer(NodeId id) const;
   std::shared_ptr<SendQueue> ServiceQueue(NodeId to, ServiceKind kind) const;
-  void Unreachable(NodeId id, Peer* peer);
+  void UnknownPeer(NodeId id);
+  void WakeFor(bool data) { data ? data_->Wake() : own_loop_.Wake(); }
+  void ReviewLinks();
 
-  // --- the loop's thread: iterations, ticks and faults ---
+  // --- the loop's thread: iterations and ticks ---
   bool EndIteration();
-  void AfterOutput();
-  void Tick();
   void ReconcilePeers();
-  void CloseAllLinks(const Status& reason);
   void ReportUnreachablePeers();
-  void EnforcePartitions();
-  bool Cut(const Link& link) const;
-  void ReleaseHeld();
-  void DeliverHeld(Record& record, Incoming&& incoming);
-  void DelayOrDeliver(Link& link, Incoming&& incoming, const fault::LinkVerdict& verdict);
-  std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);
 
   // --- the loop's thread: admission of peers ---
+  PeerIdentity Introduce(const Link& link) override;
+  Status OnIntroduced(Link& link, const PeerIdentity& peer) override;
   Status CheckNotCopy(const PeerIdentity& peer) const;
   Status CheckMember(Link& link, const PeerIdentity& peer);
 
   // --- the loop's thread: dialling and accepting ---
   void OnAccept(int fd);
   void AddAccepted(const net::Socket& socket);
+  std::shared_ptr<Record> Add(std::unique_ptr<Link> link, std::shared_ptr<Peer> peer);
   bool EvictOne();
-  void MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream, int64_t now_ms);
+  // Returns null if the peer has left the table.
+  Dial* FindDial(const std::shared_ptr<Peer>& peer, StreamKind stream);
+  void MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, int64_t now_ms);
   void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
                    const net::ConnectResult& result);
-  void DialFailed(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
-  void DialBroke(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
+  void DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, LinkError error,
+                  const Status& reason);
   void BackOff(Dial& dial);
-  void UpdateBreaker(Peer& peer);
+  void RedialNow(const std::shared_ptr<Peer>& peer);
+  void UpdateBreaker(const std::shared_ptr<Peer>& peer);
+  void OnEstablished(Link& link) override;
   void EstablishDialed(Record& record);
   void EstablishAccepted(Record& record);
+  void OnDown(Record& record, LinkError error, const Status& reason) override;
   void DownDialed(Record& record, LinkError error, const Status& reason);
   void DownAccepted(Record& record, LinkError error, const Status& reason);
+  void OnLinkGone(Link& link) override;
   void Refused(LinkError error, const std::string& line);
-  Record& RecordOf(const Link& link) { return links_.find(&link)->second; }
 
-  const TransportOptions options_;
-  TransportHandler* const handler_;
-  fault::LinkFaults no_faults_;
-  fault::LinkFaults& faults_;
   std::atomic<LogIndex> membership_{0};     // from SetPeers
   std::atomic<NodeId> last_id_{kNoNode};    // from SetPeers
-  std::atomic<bool> restart_{false};        // SetGroup changed group_
   std::atomic<bool> peers_changed_{false};  // the table of peers changed
-  std::atomic<bool> stopping_{false};
   bool started_ = false;
   bool stopped_ = false;
 
@@ -200,27 +141,22 @@ class Transport::Impl final : public LinkOwner {
   std::map<NodeId, std::shared_ptr<Peer>> peers_ KIWI_GUARDED_BY(mu_);
   // Message destinations that are not in the peer table. The loop reports them to OnUnreachable.
   std::vector<NodeId> unknown_ KIWI_GUARDED_BY(mu_);
+  std::optional<DataLinks> data_;  // Set before the first peer connects.
 
   // --- the loop's thread ---
-  BodyCache bodies_;
   Random random_;
   LoginThrottle logins_;
-  std::unordered_map<const Link*, Record> links_;
   std::map<AcceptedKey, Link*> accepted_;  // established links only
   size_t accepted_count_ = 0;              // all accepted links, established or not
-  std::vector<std::shared_ptr<Peer>> loop_peers_;
-  uint64_t faults_seen_ = 0;
-  size_t held_count_ = 0;  // messages delayed by injected faults, across all links
+  std::map<std::shared_ptr<Peer>, std::vector<Dial>> dials_;  // for each peer in the table
+  uint64_t redialed_for_faults_ = 0;
+  uint64_t redialed_for_group_ = 0;
   std::array<std::atomic<uint64_t>, kLinkErrors> refused_{};
   int64_t refusals_since_ms_ = 0;
   uint64_t refusals_shown_ = 0;
   uint64_t refusals_hidden_ = 0;
 
-  // These come last, because their callbacks use the members above.
-  net::Loop loop_;
-  net::Resolver resolver_;  // Posts to the loop, so it must be destroyed first.
-  LinkSecurity security_;
-  CallHub calls_{options_, &faults_, &loop_, &security_};
+  CallHub calls_{options_, &faults_, &own_loop_, &security_};
   std::unique_ptr<net::Listener> listener_;
 };
 
@@ -244,9 +180,10 @@ constexpr std::string_view kMessageNames[] = {"?",
                                               "transfer-leader",
                                               "recovery",
                                               "recovery-response",
-                                              "diverged"};
+                                              "diverged",
+                                              "commit"};
 constexpr size_t kUnknownMax = 64;
-constexpr int64_t kTickMs = 10;
+constexpr int64_t kTickMs = 50;
 
 TransportOptions Sanitized(TransportOptions o) {
   o.frame_bytes = std::clamp<size_t>(o.frame_bytes, 4 << 10, kFrameBytesMax);
@@ -282,42 +219,49 @@ int64_t PeerLinkStats::SilentMs() const {
 
 // --- The table of peers, and sending (any thread) ---
 
-Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
+TransportState::TransportState(const TransportOptions& options, TransportHandler* handler)
     : options_(Sanitized(options)),
       handler_(handler),
       faults_(options.faults != nullptr ? *options.faults : no_faults_),
-      bodies_({options_.frame_bytes, options_.compress_min_bytes}),
-      random_(EntropySeed()),
-      loop_(LoopFor(options_)),
-      security_(options_, &loop_, &resolver_) {
-  loop_.SetEndOfIteration([this] { return EndIteration(); });
-  loop_.AddTimer(kTickMs, [this] { Tick(); });
+      own_loop_(LoopFor(options_)),
+      security_(options_, &own_loop_, &resolver_) {}
+
+Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
+    : TransportState(options, handler), LinkSet(&shared_, &own_loop_), random_(EntropySeed()) {
+  own_loop_.SetEndOfIteration([this] { return EndIteration(); });
+  own_loop_.AddTimer(kTickMs, [this] {
+    Tick();
+    calls_.Tick(MonotonicMs());
+  });
 }
 
 Transport::Impl::~Impl() { Stop(); }
 
 Status Transport::Impl::Start() {
   KIWI_CHECK(!started_ && !stopped_, "a transport is started once");
+  if (!data_) SetDataLoop(&own_loop_);
   if (!options_.bind.empty()) {
     net::ListenerOptions listen;
     listen.bind = {options_.bind};
     listen.port = options_.port == 0 ? net::ListenerOptions::kAnyPort : options_.port;
     listener_ = std::make_unique<net::Listener>(
-        &loop_, listen, [this](int fd) { OnAccept(fd); }, [this] { return security_.has_room(); });
+        &own_loop_, listen, [this](int fd) { OnAccept(fd); },
+        [this] { return security_.has_room(); });
     KIWI_RETURN_IF_ERROR(listener_->Start());
   }
-  KIWI_RETURN_IF_ERROR(loop_.Start());
+  KIWI_RETURN_IF_ERROR(own_loop_.Start());
   started_ = true;
   return Status::Ok();
 }
 
 void Transport::Impl::Stop() {
   if (std::exchange(stopped_, true)) return;
-  stopping_.store(true, std::memory_order_release);
+  shared_.stopping.store(true);
+  if (data_) data_->Stop();
   if (listener_ != nullptr) listener_->Close();
   calls_.StopTaking();
   security_.Stop();
-  loop_.Stop();
+  own_loop_.Stop();
   calls_.FailRemaining();
 }
 
@@ -332,9 +276,14 @@ void Transport::Impl::SetGroup(Group group) {
   {
     MutexLock lock(mu_);
     if (std::exchange(group_, group) == group) return;
+    shared_.group_version.fetch_add(1);
   }
-  restart_.store(true, std::memory_order_release);
-  loop_.Wake();
+  ReviewLinks();
+}
+
+void Transport::Impl::ReviewLinks() {
+  Review();
+  if (data_) data_->Review();
 }
 
 void Transport::Impl::SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id,
@@ -353,12 +302,15 @@ void Transport::Impl::SetPeers(const std::vector<PeerAddress>& peers, NodeId las
       auto counters = it != peers_.end() ? it->second->counters : std::make_shared<PeerCounters>();
       table[address.id] = std::make_shared<Peer>(address, std::move(counters));
     }
+    for (const auto& [id, peer] : peers_) {
+      if (!table.contains(id) || table[id] != peer) peer->gone.store(true);
+    }
     peers_ = std::move(table);
     last_id_.store(last_id, std::memory_order_release);
     membership_.store(membership, std::memory_order_release);
   }
   peers_changed_.store(true, std::memory_order_release);
-  loop_.Wake();
+  ReviewLinks();
 }
 
 std::shared_ptr<Peer> Transport::Impl::FindPeer(NodeId id) const {
@@ -367,17 +319,13 @@ std::shared_ptr<Peer> Transport::Impl::FindPeer(NodeId id) const {
   return it != peers_.end() ? it->second : nullptr;
 }
 
-void Transport::Impl::Unreachable(NodeId id, Peer* peer) {
-  if (peer != nullptr) {
-    peer->unreachable.store(true, std::memory_order_release);
-  } else {
+void Transport::Impl::UnknownPeer(NodeId id) {
+  {
     MutexLock lock(mu_);
-    if (unknown_.size() < kUnknownMax &&
-        std::find(unknown_.begin(), unknown_.end(), id) == unknown_.end()) {
+    if (unknown_.size() < kUnknownMax && std::ranges::count(unknown_, id) == 0)
       unknown_.push_back(id);
-    }
   }
-  loop_.Wake();
+  own_loop_.Wake();
 }
 
 void Transport::Impl::Send(Message message) {
@@ -385,10 +333,20 @@ void Transport::Impl::Send(Message message) {
   if (to == options_.self || to == kNoNode) return;
   if (message.from == kNoNode) message.from = options_.self;
   const std::shared_ptr<Peer> peer = FindPeer(to);
-  if (peer == nullptr) return Unreachable(to, nullptr);
+  if (peer == nullptr) return UnknownPeer(to);
+  // A leader that cannot replicate must not keep its followers from electing another one.
+  if (message.type == MessageType::kHeartbeat && peer->queue(QueueUse::kMessages) != nullptr &&
+      MonotonicMs() -
+              std::max(peer->data_alive_ms.load(), peer->counters->connected_since_ms.load()) >
+          options_.link_timeout_ms) {
+    peer->counters->messages_dropped.fetch_add(1, std::memory_order_relaxed);
+    return;
+  }
+  const bool data = UsesDataLink(message.type);
   const fault::LinkVerdict verdict =
       faults_.Evaluate(options_.self, to, MessageTypeName(message.type));
-  const std::shared_ptr<SendQueue> queue = peer->queue(QueueUse::kMessages);
+  const std::shared_ptr<SendQueue> queue =
+      peer->queue(data ? QueueUse::kData : QueueUse::kMessages);
   // Drop the message without OnUnreachable, to simulate a loss that the sender does not notice.
   if (verdict.drop && queue != nullptr) return;
   Status status;
@@ -398,19 +356,17 @@ void Transport::Impl::Send(Message message) {
     if (verdict.duplicate) status = queue->Push(message, verdict);
     if (status.ok()) status = queue->Push(std::move(message), verdict);
   }
-  if (!status.ok()) {
-    peer->counters->messages_dropped.fetch_add(1, std::memory_order_relaxed);
-    return Unreachable(to, peer.get());
-  }
-  loop_.Wake();
+  if (status.ok()) return WakeFor(data);
+  peer->counters->messages_dropped.fetch_add(1, std::memory_order_relaxed);
+  (data ? peer->data_dropped : peer->unreachable).store(true, std::memory_order_release);
+  own_loop_.Wake();
 }
 
 std::shared_ptr<SendQueue> Transport::Impl::ServiceQueue(NodeId to, ServiceKind kind) const {
-  const bool reply = (kind & kServiceReply) != 0;
-  MutexLock lock(mu_);
-  const auto it = peers_.find(to);
-  if (it == peers_.end()) return nullptr;
-  return it->second->queue(reply ? QueueUse::kReplies : QueueUse::kRequests);
+  const std::shared_ptr<Peer> peer = FindPeer(to);
+  if (peer == nullptr) return nullptr;
+  if ((kind & kServiceData) != 0) return peer->queue(QueueUse::kData);
+  return peer->queue((kind & kServiceReply) != 0 ? QueueUse::kReplies : QueueUse::kRequests);
 }
 
 Status Transport::Impl::SendService(NodeId to, ServiceKind kind, std::string payload) {
@@ -426,8 +382,12 @@ Status Transport::Impl::SendService(NodeId to, ServiceKind kind, std::string pay
   fault::LinkVerdict verdict;
   verdict.delay_ms = faults_.ServiceDelayMs(options_.self, to);
   KIWI_RETURN_IF_ERROR(queue->Push(kind, std::move(payload), verdict));
-  loop_.Wake();
+  WakeFor((kind & kServiceData) != 0);
   return Status::Ok();
+}
+
+void Transport::Impl::FlushData() {
+  if (data_ && data_->loop().InLoopThread()) data_->Flush();
 }
 
 size_t Transport::Impl::service_unsent(NodeId to, ServiceKind kind) const {
@@ -448,13 +408,12 @@ std::vector<PeerLinkStats> Transport::Impl::stats() const {
     const PeerCounters& c = *peer->counters;
     s.id = peer->address.id;
     s.address = peer->address.host + ":" + std::to_string(peer->address.port);
-    for (const QueueUse use : {QueueUse::kMessages, QueueUse::kRequests, QueueUse::kReplies}) {
-      const std::shared_ptr<SendQueue> queue = peer->queue(use);
-      if (queue == nullptr) continue;
-      if (use == QueueUse::kMessages) s.connected = true;
-      if (use == QueueUse::kRequests) s.service_connected = true;
-      s.bytes_queued += queue->unsent(Lane::kHigh) + queue->unsent(Lane::kLow);
+    for (const QueueUse use : kQueueUses) {
+      if (const std::shared_ptr<SendQueue> queue = peer->queue(use))
+        s.bytes_queued += queue->unsent(Lane::kHigh) + queue->unsent(Lane::kLow);
     }
+    s.connected = peer->queue(QueueUse::kMessages) && peer->queue(QueueUse::kData);
+    s.service_connected = peer->queue(QueueUse::kRequests) != nullptr;
     s.breaker = peer->breaker.load(std::memory_order_relaxed);
     s.rtt_us = c.rtt_us.load(std::memory_order_relaxed);
     s.last_contact_ms = c.last_contact_ms.load(std::memory_order_relaxed);
@@ -479,6 +438,7 @@ std::vector<PeerLinkStats> Transport::Impl::stats() const {
 Transport::Transport(const TransportOptions& options, TransportHandler* handler)
     : impl_(std::make_unique<Impl>(options, handler)) {}
 Transport::~Transport() = default;
+void Transport::SetDataLoop(net::Loop* loop) { impl_->SetDataLoop(loop); }
 Status Transport::Start() { return impl_->Start(); }
 void Transport::Stop() { impl_->Stop(); }
 int Transport::port() const { return impl_->port(); }
@@ -496,108 +456,58 @@ Status Transport::SendService(NodeId to, ServiceKind kind, std::string payload) 
 size_t Transport::service_unsent(NodeId to, ServiceKind kind) const {
   return impl_->service_unsent(to, kind);
 }
+void Transport::FlushData() { impl_->FlushData(); }
 Calls& Transport::calls() { return impl_->calls(); }
 std::vector<PeerLinkStats> Transport::stats() const { return impl_->stats(); }
 std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->refused(); }
 
-// --- The loop's iterations and ticks ---
-
-namespace {
-
-// Maximum number of incoming messages per link that an injected fault may delay. Beyond it, Raft
-// messages are dropped and a service stream breaks.
-constexpr size_t kHeldMax = 65536;
-
-}  // namespace
+// --- The loop's iterations ---
 
 bool Transport::Impl::EndIteration() {
-  if (restart_.exchange(false, std::memory_order_acq_rel)) {
-    CloseAllLinks(Status(StatusCode::kAborted, "this node's cluster or generation changed"));
-  }
   if (peers_changed_.exchange(false, std::memory_order_acq_rel)) ReconcilePeers();
-  if (held_count_ > 0) ReleaseHeld();
-  for (auto& [key, record] : links_) {
-    record.link->ReleaseProbes();
-    record.link->Pump();
+  CloseStaleIfDue();
+  // A partition may have ended, or a peer may accept the new group.
+  const uint64_t faults = faults_.version();
+  const uint64_t group = shared_.group_version.load();
+  const bool redials = faults != redialed_for_faults_ || group != redialed_for_group_;
+  redialed_for_faults_ = faults;
+  redialed_for_group_ = group;
+  const int64_t now_ms = MonotonicMs();
+  for (auto& [peer, dials] : dials_) {
+    if (redials) RedialNow(peer);
+    for (Dial& dial : dials) MaybeDial(peer, dial, now_ms);
   }
+  ReleaseHeld();
+  Pump();
   calls_.Pump();
   ReportUnreachablePeers();
-  // Have AfterOutput check for more frames to send, because OnDrained is not called when the socket
-  // accepts all output at once.
-  loop_.AfterOutput([this] { AfterOutput(); });
+  // Check for more frames to send, because OnDrained is not called when the socket accepts all
+  // output at once.
+  own_loop_.AfterOutput([this] {
+    if (WantsPump() || calls_.WantsPump()) own_loop_.Wake();
+  });
   return false;
 }
 
-void Transport::Impl::AfterOutput() {
-  for (auto& [key, record] : links_) {
-    if (record.link->WantsPump()) return loop_.Wake();
-  }
-  if (calls_.WantsPump()) loop_.Wake();
-}
-
-void Transport::Impl::Tick() {
-  const int64_t now_ms = MonotonicMs();
-  if (faults_seen_ != faults_.version()) {
-    faults_seen_ = faults_.version();
-    EnforcePartitions();
-  }
-  for (auto& [key, record] : links_) {
-    record.link->Tick(now_ms);
-    if (!security_.Permits(record.link->dialed(), record.link->encrypted())) {
-      record.link->Close(LinkError::kReset,
-                         Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
-    }
-  }
-  for (const auto& peer : loop_peers_) {
-    MaybeDial(peer, StreamKind::kMessages, now_ms);
-    MaybeDial(peer, StreamKind::kService, now_ms);
-  }
-  calls_.Tick(now_ms);
-}
-
 void Transport::Impl::ReconcilePeers() {
-  std::vector<std::shared_ptr<Peer>> wanted;
-  {
-    MutexLock lock(mu_);
-    for (const auto& [id, peer] : peers_) wanted.push_back(peer);
-  }
-  for (const auto& peer : loop_peers_) {
-    if (std::find(wanted.begin(), wanted.end(), peer) == wanted.end()) peer->gone = true;
-  }
-  loop_peers_ = std::move(wanted);
-  for (auto& [key, record] : links_) {
-    if (record.peer == nullptr) continue;
-    if (record.peer->gone) {
-      record.link->Close(LinkError::kReset,
-                         Status(StatusCode::kAborted,
-                                "the peer's address changed, or it was removed from the cluster"));
-    } else if (record.link->established() &&
-               !record.peer->Accepts(record.link->identity().disk_id)) {
-      record.link->Close(
-          LinkError::kReset,
-          Status(StatusCode::kAborted, "the cluster has recorded a new log for the peer"));
-    }
-  }
-  const int64_t now_ms = MonotonicMs();
-  for (const auto& peer : loop_peers_) {
-    MaybeDial(peer, StreamKind::kMessages, now_ms);
-    MaybeDial(peer, StreamKind::kService, now_ms);
-  }
-}
-
-void Transport::Impl::CloseAllLinks(const Status& reason) {
-  for (auto& [key, record] : links_) record.link->Close(LinkError::kReset, reason);
-  for (const auto& peer : loop_peers_) {
-    for (Dial& dial : peer->dials) dial.next_ms = dial.backoff_ms = 0;
+  std::erase_if(dials_, [](const auto& entry) { return entry.first->gone.load(); });
+  MutexLock lock(mu_);
+  for (const auto& [id, peer] : peers_) {
+    std::vector<Dial>& dials = dials_[peer];
+    if (!dials.empty()) continue;
+    dials.emplace_back().stream = StreamKind::kMessages;
+    dials.emplace_back().stream = StreamKind::kService;
+    if (options_.self < id) dials.emplace_back().stream = StreamKind::kData;
   }
 }
 
 void Transport::Impl::ReportUnreachablePeers() {
-  for (const auto& peer : loop_peers_) {
-    if (peer->unreachable.load(std::memory_order_relaxed) &&
-        peer->unreachable.exchange(false, std::memory_order_acq_rel)) {
-      handler_->OnUnreachable(peer->address.id);
-    }
+  const auto take = [](std::atomic<bool>& flag) {
+    return flag.load(std::memory_order_relaxed) && flag.exchange(false, std::memory_order_acq_rel);
+  };
+  for (const auto& [peer, dials] : dials_) {
+    if (take(peer->unreachable)) handler_->OnUnreachable(peer->address.id);
+    if (take(peer->data_dropped)) handler_->OnDataDropped(peer->address.id);
   }
   std::vector<NodeId> unknown;
   {
@@ -608,110 +518,6 @@ void Transport::Impl::ReportUnreachablePeers() {
   for (const NodeId id : unknown) handler_->OnUnreachable(id);
 }
 
-// --- Injected faults ---
-
-bool Transport::Impl::Cut(const Link& link) const {
-  return link.stream() == StreamKind::kService && link.peer() != kNoNode &&
-         faults_.Separated(options_.self, link.peer());
-}
-
-// Closes the links that an injected partition cuts. A service stream needs both directions, so even
-// a one-way partition closes it.
-void Transport::Impl::EnforcePartitions() {
-  for (auto& [key, record] : links_) {
-    if (record.link->established() && Cut(*record.link)) {
-      record.link->Close(LinkError::kReset,
-                         Status(StatusCode::kNetwork, "cut by an injected fault"));
-    }
-  }
-  // Redial at once, in case a partition has ended.
-  for (const auto& peer : loop_peers_) {
-    for (Dial& dial : peer->dials) dial.next_ms = 0;
-  }
-}
-
-void Transport::Impl::DelayOrDeliver(Link& link, Incoming&& incoming,
-                                     const fault::LinkVerdict& verdict) {
-  Record& record = RecordOf(link);
-  if (!record.held.Wants(verdict)) return DeliverHeld(record, std::move(incoming));
-  if (record.held.size() >= kHeldMax) {
-    if (!incoming.is_message) {
-      link.Close(LinkError::kReset,
-                 Status(StatusCode::kBusy, "an injected fault delays too many messages"));
-    }
-    return;
-  }
-  record.held.Push(std::move(incoming), verdict);
-  ++held_count_;
-}
-
-void Transport::Impl::ReleaseHeld() {
-  for (auto& [key, record] : links_) {
-    Incoming incoming;
-    while (record.held.PopDue(loop_, &incoming)) {
-      --held_count_;
-      DeliverHeld(record, std::move(incoming));
-    }
-  }
-}
-
-void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
-  if (incoming.is_message) {
-    handler_->OnMessage(std::move(incoming.message));
-  } else {
-    handler_->OnService(record.link->peer(), incoming.kind, std::move(incoming.payload));
-  }
-}
-
-void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
-  // Drop the message if the cluster has just replaced the sender's disk. The link to the old disk
-  // stays open until the next loop iteration.
-  const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
-  if (peer != nullptr && !peer->Accepts(link.identity().disk_id)) return;
-  if (!faults_.active() && held_count_ == 0) {
-    handler_->OnMessage(std::move(message));
-    return;
-  }
-  const fault::LinkVerdict verdict =
-      faults_.Evaluate(message.from, options_.self, MessageTypeName(message.type));
-  if (verdict.drop) return;
-  Incoming incoming;
-  incoming.is_message = true;
-  incoming.message = std::move(message);
-  if (verdict.duplicate) DelayOrDeliver(link, Incoming(incoming), verdict);
-  DelayOrDeliver(link, std::move(incoming), verdict);
-}
-
-void Transport::Impl::OnLinkService(Link& link, ServiceKind kind, std::string&& payload) {
-  if (!faults_.active() && held_count_ == 0) {
-    return handler_->OnService(link.peer(), kind, std::move(payload));
-  }
-  if (Cut(link)) {
-    link.Close(LinkError::kReset, Status(StatusCode::kNetwork, "cut by an injected fault"));
-    return;
-  }
-  fault::LinkVerdict verdict;
-  verdict.delay_ms = faults_.ServiceDelayMs(link.peer(), options_.self);
-  Incoming incoming;
-  incoming.kind = kind;
-  incoming.payload = std::move(payload);
-  DelayOrDeliver(link, std::move(incoming), verdict);
-}
-
-std::shared_ptr<SendQueue> Transport::Impl::MakeQueue(StreamKind stream) {
-  SendQueueOptions o;
-  o.body = {options_.frame_bytes, options_.compress_min_bytes};
-  if (stream == StreamKind::kMessages) {
-    o.count_max[0] = options_.control_queue_count;
-    o.bytes_max[1] = options_.data_queue_bytes;
-  } else {
-    o.window_for_high = true;
-    o.bytes_max[0] = options_.command_queue_bytes;
-    o.bytes_max[1] = options_.bulk_queue_bytes;
-  }
-  return std::make_shared<SendQueue>(o, &bodies_);
-}
-
 namespace {
 
 // At most kRefusalLines refused connections are logged every kRefusalLogMs.
@@ -719,6 +525,7 @@ constexpr int64_t kRefusalLogMs = 10'000;
 constexpr uint64_t kRefusalLines = 10;
 
 const char* StreamName(StreamKind stream) {
+  if (stream == StreamKind::kData) return "data";
   return stream == StreamKind::kMessages ? "messages" : "service";
 }
 
@@ -735,117 +542,117 @@ LinkError ErrorOf(net::ConnectFailure failure) {
   }
 }
 
-void Count(const std::shared_ptr<Peer>& peer, LinkError error) {
-  if (peer == nullptr) return;
-  peer->counters->errors[static_cast<size_t>(error)].fetch_add(1, std::memory_order_relaxed);
-}
-
 }  // namespace
 
 // --- Dialling ---
 
-void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream,
-                                int64_t now_ms) {
-  Dial& dial = peer->dial(stream);
-  if (dial.link != nullptr || dial.connecting || now_ms < dial.next_ms) return;
-  if (group().cluster_id == 0 || stopping_.load(std::memory_order_acquire)) return;
+Dial* Transport::Impl::FindDial(const std::shared_ptr<Peer>& peer, StreamKind stream) {
+  const auto found = dials_.find(peer);
+  if (found == dials_.end()) return nullptr;
+  return &*std::ranges::find(found->second, stream, &Dial::stream);
+}
+
+void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, int64_t now_ms) {
+  if (!dial.record.expired() || dial.connecting || now_ms < dial.next_ms) return;
+  if (group().cluster_id == 0 || shared_.stopping.load()) return;
   if (faults_.Separated(options_.self, peer->address.id)) {
-    Count(peer, LinkError::kTimeout);
-    return DialFailed(*peer, stream, LinkError::kTimeout,
+    peer->Count(LinkError::kTimeout);
+    return DialFailed(peer, dial, LinkError::kTimeout,
                       Status(StatusCode::kNetwork, "cut by an injected fault"));
   }
   dial.connecting = true;
-  UpdateBreaker(*peer);
+  UpdateBreaker(peer);
   const PeerAddress& address = peer->address;
   dial.elsewhere = address.other_port != 0 && dial.failures % 2 != 0;
   security_.Connect(dial.elsewhere ? address.other_host : address.host,
                     dial.elsewhere ? address.other_port : address.port, options_.connect_timeout_ms,
-                    [this, peer, stream](const net::ConnectResult& result) {
+                    [this, peer, stream = dial.stream](const net::ConnectResult& result) {
                       OnConnected(peer, stream, result);
                     });
 }
 
 void Transport::Impl::OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
                                   const net::ConnectResult& result) {
-  Dial& dial = peer->dial(stream);
-  dial.connecting = false;
-  const bool wanted = !peer->gone && !stopping_.load(std::memory_order_acquire);
-  if (result.failure != net::ConnectFailure::kNone) {
-    if (!wanted || result.failure == net::ConnectFailure::kAborted) return;
-    Count(peer, ErrorOf(result.failure));
-    return DialFailed(*peer, stream, ErrorOf(result.failure), result.status);
-  }
-  if (!wanted) {
-    ::close(result.fd);
+  Dial* const dial = FindDial(peer, stream);
+  if (dial == nullptr || shared_.stopping.load()) {
+    if (result.failure == net::ConnectFailure::kNone) ::close(result.fd);
     return;
   }
-  net::Connection* connection = net::AdoptDescriptor(loop_, result.fd, result.tls);
+  dial->connecting = false;
+  if (result.failure == net::ConnectFailure::kAborted) return;
+  if (result.failure != net::ConnectFailure::kNone) {
+    peer->Count(ErrorOf(result.failure));
+    return DialFailed(peer, *dial, ErrorOf(result.failure), result.status);
+  }
+  net::Connection* connection = net::AdoptDescriptor(own_loop_, result.fd, result.tls);
   if (connection == nullptr) {
-    Count(peer, LinkError::kUnreachable);
-    return DialFailed(*peer, stream, LinkError::kUnreachable,
+    peer->Count(LinkError::kUnreachable);
+    return DialFailed(peer, *dial, LinkError::kUnreachable,
                       Status(StatusCode::kNetwork, "cannot watch the socket for events"));
   }
-  Record record;
-  record.link = std::make_unique<Link>(this, options_, connection, stream, peer->address.id);
-  record.link->SetCounters(peer->counters);
-  record.peer = peer;
-  dial.link = record.link.get();
-  links_.emplace(dial.link, std::move(record));
+  auto link = std::make_unique<Link>(this, options_, connection, stream, peer->address.id);
+  link->SetCounters(peer->counters);
+  dial->record = Add(std::move(link), peer);
+}
+
+std::shared_ptr<LinkSet::Record> Transport::Impl::Add(std::unique_ptr<Link> link,
+                                                      std::shared_ptr<Peer> peer) {
+  auto record = std::make_shared<Record>();
+  record->link = std::move(link);
+  record->peer = std::move(peer);
+  record->group_version = shared_.group_version.load();
+  links_.emplace(record->link.get(), record);
+  return record;
 }
 
 void Transport::Impl::BackOff(Dial& dial) {
-  dial.backoff_ms =
-      std::clamp(2 * dial.backoff_ms, options_.backoff_min_ms, options_.backoff_max_ms);
-  const int64_t wait =
-      dial.failures >= options_.breaker_failures ? options_.backoff_max_ms : dial.backoff_ms;
+  if (!dial.backoff)
+    dial.backoff.emplace(options_.backoff_min_ms * 1ms, options_.backoff_max_ms * 1ms);
+  int64_t wait = dial.backoff->NextMs();
+  if (dial.failures >= options_.breaker_failures) wait = options_.backoff_max_ms;
   // Add 25 % jitter, so that nodes that lost their connections together do not retry in lockstep.
   const auto jitter = static_cast<int64_t>(random_.Below(static_cast<uint64_t>(wait / 2 + 1)));
   dial.next_ms = MonotonicMs() + wait - wait / 4 + jitter;
 }
 
-void Transport::Impl::DialFailed(Peer& peer, StreamKind stream, LinkError error,
+void Transport::Impl::RedialNow(const std::shared_ptr<Peer>& peer) {
+  if (const auto found = dials_.find(peer); found != dials_.end()) {
+    for (Dial& dial : found->second) dial.next_ms = 0;
+  }
+}
+
+void Transport::Impl::DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, LinkError error,
                                  const Status& reason) {
-  Dial& dial = peer.dial(stream);
+  const PeerAddress& address = peer->address;
+  dial.record.reset();
   ++dial.failures;
   BackOff(dial);
   UpdateBreaker(peer);
-  if (stream == StreamKind::kService) {
-    handler_->OnServiceDialFailed(peer.address.id,
-                                  error == LinkError::kRefused && peer.address.other_port == 0);
+  if (dial.stream == StreamKind::kService) {
+    handler_->OnServiceDialFailed(address.id,
+                                  error == LinkError::kRefused && address.other_port == 0);
   }
   const std::string text(reason.message());
   if (dial.elsewhere || std::exchange(dial.last_error, text) == text) return;
   KIWI_LOG(kWarn,
            "cannot connect to another node, trying again peer={} address={}:{} stream={} error={} "
            "reason=\"{}\"",
-           peer.address.id, peer.address.host, peer.address.port, StreamName(stream),
-           LinkErrorName(error), text);
+           address.id, address.host, address.port, StreamName(dial.stream), LinkErrorName(error),
+           text);
 }
 
-void Transport::Impl::DialBroke(Peer& peer, StreamKind stream, LinkError error,
-                                const Status& reason) {
-  Dial& dial = peer.dial(stream);
-  const int64_t now_ms = MonotonicMs();
-  // Reset the backoff only if the connection stayed up for a while, so that a flapping peer is
-  // redialled slowly.
-  if (now_ms - dial.connected_since_ms > options_.backoff_max_ms) dial.backoff_ms = 0;
-  BackOff(dial);
-  KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
-           peer.address.id, StreamName(stream), LinkErrorName(error), reason.message());
-}
-
-void Transport::Impl::UpdateBreaker(Peer& peer) {
+void Transport::Impl::UpdateBreaker(const std::shared_ptr<Peer>& peer) {
   BreakerState state = BreakerState::kClosed;
-  for (const Dial& dial : peer.dials) {
+  for (const Dial& dial : dials_.at(peer)) {
     if (dial.failures < options_.breaker_failures) continue;
-    const bool probing = dial.connecting || dial.link != nullptr;
+    const bool probing = dial.connecting || !dial.record.expired();
     if (!probing) {
       state = BreakerState::kOpen;
     } else if (state == BreakerState::kClosed) {
       state = BreakerState::kHalfOpen;
     }
   }
-  peer.breaker.store(state, std::memory_order_relaxed);
+  peer->breaker.store(state, std::memory_order_relaxed);
 }
 
 // --- Accepting ---
@@ -854,7 +661,7 @@ void Transport::Impl::UpdateBreaker(Peer& peer) {
 bool Transport::Impl::EvictOne() {
   std::vector<Link*> links;
   for (auto& [key, record] : links_) {
-    Link& link = *record.link;
+    Link& link = *record->link;
     if (link.dialed() || link.evicted() || link.established()) continue;
     links.push_back(&link);
   }
@@ -878,19 +685,15 @@ void Transport::Impl::OnAccept(int fd) {
 }
 
 void Transport::Impl::AddAccepted(const net::Socket& socket) {
-  if ((accepted_count_ >= options_.incoming_max && !EvictOne()) ||
-      stopping_.load(std::memory_order_acquire)) {
+  if ((accepted_count_ >= options_.incoming_max && !EvictOne()) || shared_.stopping.load()) {
     ::close(socket.fd);
     Refused(LinkError::kUnreachable, "raft connection refused: " + std::to_string(accepted_count_) +
                                          " are open, which is the limit");
     return;
   }
-  net::Connection* connection = net::AdoptDescriptor(loop_, socket.fd, socket.tls);
+  net::Connection* connection = net::AdoptDescriptor(own_loop_, socket.fd, socket.tls);
   if (connection == nullptr) return;
-  Record record;
-  record.link = std::make_unique<Link>(this, options_, connection, &logins_);
-  const Link* key = record.link.get();
-  links_.emplace(key, std::move(record));
+  Add(std::make_unique<Link>(this, options_, connection, &logins_), nullptr);
   ++accepted_count_;
 }
 
@@ -920,56 +723,61 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
 // --- Established links ---
 
 void Transport::Impl::OnEstablished(Link& link) {
-  Record& record = RecordOf(link);
+  const std::shared_ptr<Record> record = RecordOf(link);
   if (link.stream() == StreamKind::kCalls) {
-    calls_.Adopt(std::move(record.link));
+    calls_.Adopt(std::move(record->link));
     return OnLinkGone(link);
   }
-  if (link.dialed()) {
-    EstablishDialed(record);
-  } else {
-    EstablishAccepted(record);
-  }
+  link.dialed() ? EstablishDialed(*record) : EstablishAccepted(*record);
+  if (link.stream() != StreamKind::kData || !link.established()) return;
+  OnLinkGone(link);
+  data_->Adopt(record);
 }
 
 void Transport::Impl::EstablishDialed(Record& record) {
   Link& link = *record.link;
   Peer& peer = *record.peer;
-  Dial& dial = peer.dial(link.stream());
-  dial.failures = 0;
-  dial.connected_since_ms = MonotonicMs();
-  dial.last_error.clear();
-  UpdateBreaker(peer);
-  if (std::exchange(dial.was_connected, true)) {
-    peer.counters->reconnects.fetch_add(1, std::memory_order_relaxed);
-  }
-  const bool messages = link.stream() == StreamKind::kMessages;
-  if (messages) {
-    peer.counters->connected_since_ms.store(dial.connected_since_ms, std::memory_order_relaxed);
-  }
-  link.SetQueue(MakeQueue(link.stream()));
-  peer.SetQueue(messages ? QueueUse::kMessages : QueueUse::kRequests, link.queue());
+  Dial* const dial = FindDial(record.peer, link.stream());
+  if (dial == nullptr) return CloseIfStale(record);
+  const int64_t now_ms = MonotonicMs();
+  dial->failures = 0;
+  dial->last_error.clear();
+  UpdateBreaker(record.peer);
+  // Back off after a success too, so that a flapping peer is redialled slowly. A connection that
+  // has outlasted the wait is redialled at once.
+  const std::optional<int64_t> before_ms = std::exchange(dial->connected_ms, now_ms);
+  if (!before_ms || now_ms - *before_ms > 2 * options_.backoff_max_ms) dial->backoff.reset();
+  BackOff(*dial);
+  if (before_ms) peer.counters->reconnects.fetch_add(1, std::memory_order_relaxed);
   KIWI_LOG(kInfo, "connected to another node peer={} address={}:{} stream={}", peer.address.id,
            peer.address.host, peer.address.port, StreamName(link.stream()));
-  if (!messages) handler_->OnServiceUp(peer.address.id);
+  if (link.stream() == StreamKind::kData) return;
+  link.SetQueue(MakeQueue(link.stream()));
+  if (link.stream() == StreamKind::kMessages) {
+    peer.counters->connected_since_ms.store(now_ms, std::memory_order_relaxed);
+    peer.SetQueue(QueueUse::kMessages, link.queue());
+  } else {
+    peer.SetQueue(QueueUse::kRequests, link.queue());
+    handler_->OnServiceUp(peer.address.id);
+  }
 }
 
 void Transport::Impl::EstablishAccepted(Record& record) {
   Link& link = *record.link;
-  const AcceptedKey key{link.peer(), link.stream()};
-  if (const auto old = accepted_.find(key); old != accepted_.end()) {
-    old->second->Close(LinkError::kReset,
-                       Status(StatusCode::kNetwork, "replaced by a newer connection"));
-  }
-  accepted_[key] = &link;
   record.peer = FindPeer(link.peer());
   if (record.peer == nullptr) {  // The peer was removed during the handshake.
     return link.Close(LinkError::kReset,
                       Status(StatusCode::kAborted, "the peer was removed from the cluster"));
   }
   link.SetCounters(record.peer->counters);
-  // The peer is evidently up, so end the backoff of our own dials.
-  for (Dial& dial : record.peer->dials) dial.next_ms = 0;
+  RedialNow(record.peer);  // The peer is evidently up.
+  if (link.stream() == StreamKind::kData) return;
+  const AcceptedKey key{link.peer(), link.stream()};
+  if (const auto old = accepted_.find(key); old != accepted_.end()) {
+    old->second->Close(LinkError::kReset,
+                       Status(StatusCode::kNetwork, "replaced by a newer connection"));
+  }
+  accepted_[key] = &link;
   if (link.stream() != StreamKind::kService) return;
   link.SetQueue(MakeQueue(StreamKind::kService));
   record.peer->SetQueue(QueueUse::kReplies, link.queue());
@@ -977,25 +785,21 @@ void Transport::Impl::EstablishAccepted(Record& record) {
 
 // --- Broken links ---
 
-void Transport::Impl::OnLinkDown(Link& link, LinkError error, const Status& reason) {
-  Record& record = RecordOf(link);
-  held_count_ -= record.held.size();
-  record.held.Clear();
-  Count(record.peer, error);
-  if (link.dialed()) {
-    DownDialed(record, error, reason);
-  } else {
-    DownAccepted(record, error, reason);
-  }
+void Transport::Impl::OnDown(Record& record, LinkError error, const Status& reason) {
+  record.link->dialed() ? DownDialed(record, error, reason) : DownAccepted(record, error, reason);
 }
 
 void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
   Peer& peer = *record.peer;
-  peer.dial(link.stream()).link = nullptr;
+  Dial* const dial = FindDial(record.peer, link.stream());
   if (link.told() == Refusal::kNoMember) handler_->OnToldRemoved(peer.address.id);
-  if (!link.was_established()) return DialFailed(peer, link.stream(), error, reason);
-  DialBroke(peer, link.stream(), error, reason);
+  if (link.queue() == nullptr) {
+    if (dial != nullptr) DialFailed(record.peer, *dial, error, reason);
+    return;
+  }
+  KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
+           peer.address.id, StreamName(link.stream()), LinkErrorName(error), reason.message());
   if (link.stream() == StreamKind::kMessages) {
     peer.DropQueue(QueueUse::kMessages, link.queue());
     handler_->OnUnreachable(peer.address.id);
@@ -1029,7 +833,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
   // Calling OnUnreachable is safe here: as that callback promises, every message received on the
   // peer's stream has already been delivered.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
-  if (record.peer != nullptr) {
+  if (link.queue() != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());
     handler_->OnServiceDown(link.peer(), ServiceEnd::kTheirs);
   }

@@ -1,20 +1,25 @@
-// Sends messages between nodes over TCP, on one thread (a net::Loop). See docs/formats.md, "Between
-// nodes".
+// Sends messages between nodes over TCP. See docs/formats.md, "Between nodes".
 //
-// A node opens two connections to each peer:
-// - The message stream carries its Raft messages to the peer, in one direction. It has a control
-//   lane (heartbeats, votes, responses) and a data lane (appends). Appends are split into frames,
-//   so that control messages can pass between the frames of a large append. Messages may be lost,
-//   but keep their order within a lane.
-// - The service stream carries the host's requests to the peer, and the peer's replies, in two
-//   lanes of their own. Nothing is lost or reordered while it is connected. When it breaks, both
-//   ends get one OnServiceDown, before anything from a later connection. The results of unfinished
-//   requests are then unknown, and nothing is resent.
-// Non-members use a third kind of connection (calls.h).
+// Two members are connected in three ways:
+// - Each opens a message stream, which carries its heartbeats, votes and other control messages to
+//   the peer. Messages may be lost, but keep their order.
+// - Each opens a service stream, which carries the host's requests to the peer, and the peer's
+//   replies. Nothing is lost or reordered while it is connected. When it breaks, both ends get one
+//   OnServiceDown, before anything from a later connection. The results of unfinished requests are
+//   then unknown, and nothing is resent.
+// - The one with the lower id opens the data link, which carries the path of a write in both
+//   directions: the Raft messages for which UsesDataLink is true, and service messages with
+//   kServiceData. Like a service stream, it loses no service message without an OnDataDown.
+// Non-members use a fourth kind of connection (calls.h).
 //
-// Every queue has a limit: beyond it, Send drops the message and reports the peer unreachable, and
+// The transport's own thread makes all connections, and runs all but the data links. Those move to
+// the data loop, which also serves clients, so that a write needs no handoff between threads. A
+// busy data loop can therefore delay commits, but not heartbeats. Those stop only once the data
+// link has been down, or the data loop has hung, for link_timeout_ms.
+//
+// Every queue has a limit: beyond it, Send drops the message and tells the handler, and
 // SendService fails. Unsent data in the socket stay below socket_backlog_bytes, and data that the
-// peer has not processed stay below window_bytes. That bounds the delay of a heartbeat.
+// peer has not processed stay below window_bytes. That bounds the delay of an acknowledgement.
 #pragma once
 
 #include <array>
@@ -29,6 +34,10 @@
 #include "base/fault/link_faults.h"
 #include "base/status.h"
 #include "raft/core/message.h"
+
+namespace kiwi::net {
+class Loop;
+}  // namespace kiwi::net
 
 namespace kiwi::tls {
 class Store;
@@ -71,16 +80,31 @@ struct PeerIdentity {
 };
 
 // Kind of a service message. Users of the transport define the kinds; the transport looks only at
-// the bits kServiceReply and kServiceBulk.
+// the following three bits.
 using ServiceKind = uint8_t;
 // Marks a service message as a reply, which is sent on the stream that the peer opened. A message
 // without this bit is a request, and uses the stream that this node opened.
 inline constexpr ServiceKind kServiceReply = 0x80;
 // Sends the message with low priority (Lane::kLow). Meant for bulk data such as snapshot chunks.
 inline constexpr ServiceKind kServiceBulk = 0x40;
+// Sends the message on the data link instead of a service stream.
+inline constexpr ServiceKind kServiceData = 0x20;
 // Maximum message size: enough for the largest entry, or for forwarded commands of that size, plus
 // headers.
 inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
+
+constexpr bool UsesDataLink(MessageType type) {
+  return type == MessageType::kAppend || type == MessageType::kAppendResponse ||
+         type == MessageType::kCommit;
+}
+
+// Transport::SendService and service_unsent, for the code that tests run without a transport.
+class ServiceWire {
+ public:
+  virtual ~ServiceWire() = default;
+  virtual Status Send(NodeId to, ServiceKind kind, std::string payload) = 0;
+  virtual size_t Unsent(NodeId to, ServiceKind kind) = 0;
+};
 
 struct TransportOptions {
   NodeId self = kNoNode;
@@ -101,8 +125,8 @@ struct TransportOptions {
   size_t max_message_bytes = kMessageBytesMax;  // longer incoming messages break the connection
   size_t socket_backlog_bytes = 512 << 10;
   // Limit for the entries and service messages that were sent to a peer but not yet processed by
-  // it, in uncompressed bytes. A heartbeat never waits behind more than this, however well the data
-  // compress.
+  // it, in uncompressed bytes. An acknowledgement never waits behind more than this, however well
+  // the data compress.
   size_t window_bytes = 4 << 20;
 
   // Send queue limits, per peer. An empty lane accepts one message of any size.
@@ -111,6 +135,9 @@ struct TransportOptions {
   size_t command_queue_bytes = size_t{64} << 20;
   size_t bulk_queue_bytes = size_t{16} << 20;
 
+  // A kCommit for which no client waits is held back this long, because the next append makes it
+  // unnecessary.
+  int64_t commit_delay_us = 1000;
   int64_t connect_timeout_ms = 1000;
   int64_t handshake_timeout_ms = 3000;
   int64_t backoff_min_ms = 20;
@@ -138,18 +165,24 @@ enum class ServiceEnd : uint8_t {
   kTheirs,  // The stream that the peer opened broke; its pending requests get no replies.
 };
 
-// Called on the transport's thread. Must not block. May call all functions of the transport except
-// Stop.
+// Called on the data loop for whatever concerns a data link, and otherwise on the transport's
+// thread. Must not block. May call all functions of the transport except Stop and FlushData.
 class TransportHandler {
  public:
   virtual ~TransportHandler() = default;
   virtual void OnMessage(Message&& message) = 0;
-  // Reports that messages to the peer were dropped, or that a message stream between the two nodes
-  // broke. If the broken stream was the one that the peer opened, all messages received on it have
-  // already been delivered.
+  // Reports that control messages to the peer were dropped, or that a message stream between the
+  // two nodes broke. If the broken stream was the one that the peer opened, all messages received
+  // on it have already been delivered. The data loop repeats the call if the data link breaks
+  // later.
   virtual void OnUnreachable(NodeId peer) = 0;
   virtual void OnService(NodeId from, ServiceKind kind, std::string&& payload) = 0;
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
+  virtual void OnDataUp(NodeId /*peer*/) {}
+  // Reports that the data link broke. Comes before the OnDataUp of its successor.
+  virtual void OnDataDown(NodeId /*peer*/) {}
+  // Reports that Raft messages for the data link were dropped. Called on the transport's thread.
+  virtual void OnDataDropped(NodeId /*peer*/) {}
   // Reports that this node's service stream to the peer is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
   // Reports a failed attempt to open the service stream. `not_running` is true if the peer's host
@@ -181,16 +214,16 @@ enum class BreakerState : uint8_t { kClosed, kOpen, kHalfOpen };
 struct PeerLinkStats {
   NodeId id = kNoNode;
   std::string address;             // "host:port"
-  bool connected = false;          // true if the message stream is connected
+  bool connected = false;          // true if the message stream and the data link are
   bool service_connected = false;  // true if the service stream is connected
   BreakerState breaker = BreakerState::kClosed;
   int64_t rtt_us = -1;           // round-trip time of the last ping; -1: not known
   int64_t last_contact_ms = -1;  // monotonic time of the last bytes from this peer; -1: never
   // Monotonic time at which the message stream last connected; -1: never.
   int64_t connected_since_ms = -1;
-  uint64_t bytes_sent = 0;  // on both streams, including frame headers
+  uint64_t bytes_sent = 0;  // on all connections, including frame headers
   uint64_t bytes_received = 0;
-  uint64_t messages_sent = 0;  // Raft messages
+  uint64_t messages_sent = 0;  // Raft messages, forwarded writes and their answers
   uint64_t messages_received = 0;
   uint64_t messages_dropped = 0;  // queue full, or not connected
   uint64_t services_sent = 0;
@@ -211,6 +244,9 @@ class Transport {
   Transport(const Transport&) = delete;
   Transport& operator=(const Transport&) = delete;
 
+  // Makes `loop` the data loop; the default is the transport's own. Call before either starts.
+  // `loop` must stop after Stop, and before the transport is destroyed.
+  void SetDataLoop(net::Loop* loop);
   Status Start();
   // Closes all connections. No callback is made after it returns. Idempotent. Must not be called
   // from a callback.
@@ -230,16 +266,19 @@ class Transport {
                 LogIndex membership = 0);
 
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
-  // full; then OnUnreachable follows.
+  // full; then OnUnreachable or OnDataDropped follows.
   void Send(Message message);
   // Queues a service message. If this returns ok, either the message arrives, in order with other
-  // messages of the same priority, or OnServiceDown is called. An error means that it was not sent:
-  // kBusy (the queue is full), kNetwork (the stream is not connected), or kInvalidArgument (the
-  // message is longer than max_message_bytes).
+  // messages of the same priority, or OnServiceDown or OnDataDown is called. An error means that it
+  // was not sent: kBusy (the queue is full), kNetwork (the stream is not connected), or
+  // kInvalidArgument (the message is longer than max_message_bytes).
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   // Returns the bytes queued for `to` in the lane that `kind` uses, so that a sender can pace
   // itself. Returns 0 if the stream is not connected.
   size_t service_unsent(NodeId to, ServiceKind kind) const;
+  // On the data loop, writes the data links' queued messages to their sockets now, instead of at
+  // the end of the iteration. Does nothing on other threads.
+  void FlushData();
   // Returns the interface for calling any node by its address.
   Calls& calls();
 

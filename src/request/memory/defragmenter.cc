@@ -9,6 +9,9 @@
 namespace kiwi::memory {
 namespace {
 
+constexpr Defragmenter::Options kUrgentDefrag = {
+    .enabled = true, .threshold_lower = 4, .cycle_min = 100, .cycle_max = 100};
+
 int64_t WastedBytes(const AllocatorStats& memory) {
   return static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
 }
@@ -42,14 +45,15 @@ void Defragmenter::SetOptions(const Options& options) {
   options_ = options;
 }
 
-void Defragmenter::Tick(int64_t period_ns) {
+void Defragmenter::Tick(int64_t period_ns, bool urgent) {
   {
     MutexLock lock(mu_);
-    const AllocatorStats memory = options_.enabled ? ReadAllocator() : AllocatorStats();
+    const Options& options = urgent ? kUrgentDefrag : options_;
+    const AllocatorStats memory = options.enabled ? ReadAllocator() : AllocatorStats();
     const int64_t wasted = WastedBytes(memory);
     unmovable_wasted_ = std::min(unmovable_wasted_, wasted);
     percent_ =
-        wasted > unmovable_wasted_ + unmovable_wasted_ / 8 ? CorePercent(options_, memory) : 0;
+        wasted > unmovable_wasted_ + unmovable_wasted_ / 8 ? CorePercent(options, memory) : 0;
     if (percent_ != 0 && walk_wasted_ < 0) walk_wasted_ = wasted;
   }
   budget_ns_ = period_ns * percent_ / 100;

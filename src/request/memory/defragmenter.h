@@ -37,9 +37,9 @@ class Defragmenter {
   Defragmenter(request::Engine* engine, scheduler::PriorityChannel* channel, Clock* clock);
 
   void SetOptions(const Options& options) KIWI_EXCLUDES(mu_);
-  // If enough memory is wasted, lets a worker defragment for part of the next `period_ns`. Always
-  // call it from the same thread.
-  void Tick(int64_t period_ns) KIWI_EXCLUDES(mu_);
+  // If enough memory is wasted, lets a worker defragment for part of the next `period_ns`. If
+  // `urgent`, it overrides the options, and takes a whole core. Always call it from one thread.
+  void Tick(int64_t period_ns, bool urgent) KIWI_EXCLUDES(mu_);
 
   // The percentage of a core that defragmentation may currently use.
   int64_t percent() const { return percent_; }

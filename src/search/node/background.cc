@@ -6,46 +6,21 @@
 #include "base/log.h"
 #include "base/memory_usage.h"
 #include "base/process.h"
-#include "base/thread.h"
 
 namespace kiwi::search {
 
-OnDemandThread::OnDemandThread(std::string name, std::function<Pause()> round)
-    : name_(std::move(name)), round_(std::move(round)) {}
-
-void OnDemandThread::Wake() {
-  MutexLock lock(mu_);
-  woken_ = true;
-  if (running_ || stopping_) return changed_.NotifyOne();
-  if (thread_.joinable()) thread_.join();  // It has left Run, or is about to.
-  const Status started = StartThread(name_, &thread_, [this] { Run(); });
-  running_ = started.ok();
-  if (!std::exchange(start_failed_, !started.ok()) && !started.ok())
+void WakeForRound(runtime::Service& thread, std::function<runtime::Duration()> round) {
+  if (thread.started()) return thread.Wake();
+  const Status started =
+      thread.Start(runtime::Service::kNever, [&thread, round = std::move(round)] {
+        const runtime::Duration pause = round();
+        if (pause == runtime::Service::kNever) ReleaseThreadCache();
+        thread.WakeAfter(pause);
+      });
+  thread.Wake();  // Another caller may have started it just now.
+  static LogLimiter limiter(60'000);
+  if (!started.ok() && limiter.Due())
     KIWI_LOG(kWarn, "search indexes are not maintained error=\"{}\"", started.message());
-}
-
-void OnDemandThread::Stop() {
-  std::thread thread;
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    changed_.NotifyOne();
-    thread.swap(thread_);
-  }
-  if (thread.joinable()) thread.join();
-}
-
-void OnDemandThread::Run() {
-  for (Pause pause = std::chrono::nanoseconds(0);; pause = round_()) {
-    if (pause == kUntilWoken) ReleaseThreadCache();
-    MutexLock lock(mu_);
-    if (pause && pause->count() > 0 && !woken_ && !stopping_) changed_.WaitFor(mu_, *pause);
-    if (stopping_ || (!pause && !woken_)) {
-      running_ = false;
-      return;
-    }
-    woken_ = false;
-  }
 }
 
 bool MachineHasRoom(uint64_t bytes) {

@@ -15,6 +15,7 @@
 #include "search/index/document.h"
 #include "search/index/segment.h"
 #include "search/index/stop_check.h"
+#include "search/node/background.h"
 
 namespace kiwi::search {
 namespace {
@@ -77,11 +78,16 @@ struct Indexer::Batch {
   size_t last_step = 0;  // The step of the scan that last came to this batch.
 };
 
-Indexer::Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger)
+Indexer::Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger,
+                 runtime::Runtime* runtime)
     : keyspace_(*keyspace),
       catalog_(*catalog),
       merger_(*merger),
-      thread_("kiwi-indexer", [this] { return Round(); }) {}
+      thread_("kiwi-indexer", runtime, runtime::Phase::kBeforeDrain) {}
+
+void Indexer::Wake() {
+  WakeForRound(thread_, [this] { return Round(); });
+}
 
 void Indexer::Queue(uint16_t slot, std::string_view key) {
   // A longer key is in no index, and would fill the queue.
@@ -131,11 +137,11 @@ void Indexer::GiveWay() {
   waited_ns_ += static_cast<uint64_t>(now_ns - begin_ns);
 }
 
-OnDemandThread::Pause Indexer::Round() {
+runtime::Duration Indexer::Round() {
   // Read the list first. An index that is dropped after that causes another round.
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
   catalog_.FreeDropped();
-  if (indexes->empty()) return std::nullopt;
+  if (indexes->empty()) return runtime::Service::kNever;
   if (fault::g_stalled_indexer) return kCollectTime;
   const Backlog& backlog = catalog_.backlog();
   const int64_t now_ns = SystemClock().MonotonicNs();
@@ -164,7 +170,7 @@ OnDemandThread::Pause Indexer::Round() {
   }
   next_round_ns_ = more ? 0 : now_ns + kCollectTime.count();
   if (more || backlog.keys() != 0) return nanoseconds(0);
-  return paused ? kMemoryCheckTime : OnDemandThread::kUntilWoken;
+  return paused ? kMemoryCheckTime : runtime::Service::kNever;
 }
 
 void Indexer::IndexChanged(Batch& batch) {

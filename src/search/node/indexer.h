@@ -12,9 +12,9 @@
 #include <string_view>
 
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "keyspace/keyspace.h"
-#include "search/node/background.h"
 #include "search/node/catalog.h"
 #include "search/node/index.h"
 #include "search/node/merger.h"
@@ -25,12 +25,12 @@ namespace kiwi::search {
 class Indexer {
  public:
   // The arguments must outlive this object.
-  Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger);
+  Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger,
+          runtime::Runtime* runtime);
 
   // Call this when the catalog has changed, or an index has restarted.
-  void Wake() { thread_.Wake(); }
-  bool running() const { return thread_.running(); }
-  void Stop() { thread_.Stop(); }
+  void Wake();
+  bool started() const { return thread_.started(); }
 
   // --- for the applier (see keyspace::DocumentListener) ---
   void Queue(uint16_t slot, std::string_view key);
@@ -50,7 +50,8 @@ class Indexer {
 
   // Returns true if the queued documents are too large for queries, however few they are.
   bool HasLargeBacklog() const;
-  OnDemandThread::Pause Round() KIWI_EXCLUDES(mu_);
+  // Returns the pause until the next round.
+  runtime::Duration Round() KIWI_EXCLUDES(mu_);
   // Indexes as many of the batch's queued keys as fit into it.
   void IndexChanged(Batch& batch) KIWI_EXCLUDES(mu_);
   // Continues the builds that have come to `at`. Returns true if keys are left.
@@ -77,7 +78,7 @@ class Indexer {
 
   Mutex mu_;
   CondVar advanced_;
-  OnDemandThread thread_;  // Declared last, because it uses the other fields.
+  runtime::Service thread_;  // Declared last, because it uses the other fields.
 };
 
 }  // namespace kiwi::search

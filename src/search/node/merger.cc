@@ -9,6 +9,7 @@
 #include "base/crash_note.h"
 #include "search/index/graphs.h"
 #include "search/index/stop_check.h"
+#include "search/node/background.h"
 
 namespace kiwi::search {
 namespace {
@@ -63,19 +64,19 @@ View ChooseMerge(View parts, size_t bytes_max, bool idle) {
 
 }  // namespace
 
-Merger::Merger(const keyspace::Keyspace* keyspace, Catalog* catalog)
+Merger::Merger(const keyspace::Keyspace* keyspace, Catalog* catalog, runtime::Runtime* runtime)
     : keyspace_(*keyspace),
       catalog_(*catalog),
-      thread_("kiwi-merger", [this] { return Round(); }) {}
+      thread_("kiwi-merger", runtime, runtime::Phase::kBeforeDrain) {}
 
 void Merger::Wake() {
   changed_ = true;
-  thread_.Wake();
+  WakeForRound(thread_, [this] { return Round(); });
 }
 
-OnDemandThread::Pause Merger::Round() {
+runtime::Duration Merger::Round() {
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
-  if (indexes->empty()) return std::nullopt;
+  if (indexes->empty()) return runtime::Service::kNever;
   changed_ = false;
   bool worked = false;
   for (const std::shared_ptr<Index>& index : *indexes) worked |= Merge(*index, kIdleMergeBytesMax);
@@ -84,7 +85,7 @@ OnDemandThread::Pause Merger::Round() {
   // The remaining work waits for an index to become idle, or for memory.
   const bool pending =
       std::ranges::any_of(*indexes, [this](const auto& i) { return CountPending(*i) != 0; });
-  return pending ? kIdleTime / 2 : OnDemandThread::kUntilWoken;
+  return pending ? kIdleTime / 2 : runtime::Service::kNever;
 }
 
 // A merge takes memory that maxmemory does not count, so that limit bounds its size too.

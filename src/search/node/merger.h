@@ -11,8 +11,8 @@
 #include <memory>
 #include <vector>
 
+#include "base/runtime/runtime.h"
 #include "keyspace/keyspace.h"
-#include "search/node/background.h"
 #include "search/node/catalog.h"
 #include "search/node/index.h"
 
@@ -22,19 +22,19 @@ namespace kiwi::search {
 class Merger {
  public:
   // The arguments must outlive this object.
-  Merger(const keyspace::Keyspace* keyspace, Catalog* catalog);
+  Merger(const keyspace::Keyspace* keyspace, Catalog* catalog, runtime::Runtime* runtime);
 
   // Call this when a view or the catalog has changed.
   void Wake();
-  bool running() const { return thread_.running(); }
-  void Stop() { thread_.Stop(); }
+  bool started() const { return thread_.started(); }
 
   // Returns the number of merges and graphs that the index lacks, if nothing more is written.
   size_t CountPending(const Index& index) const;
   uint64_t merges() const { return merges_; }
 
  private:
-  OnDemandThread::Pause Round();
+  // Returns the pause until the next round.
+  runtime::Duration Round();
   size_t MergeBytesMax(bool idle) const;
   // These return true if they have changed the index, or have failed because it has changed.
   bool Merge(Index& index, size_t bytes_max);
@@ -47,7 +47,7 @@ class Merger {
   std::atomic<bool> changed_{false};  // Set by Wake, for a job that is running.
   std::atomic<uint64_t> merges_{0};
   std::vector<const Segment*> merging_;  // The sources of the running merges. Only for the thread.
-  OnDemandThread thread_;                // Declared last, because it uses the other fields.
+  runtime::Service thread_;              // Declared last, because it uses the other fields.
 };
 
 }  // namespace kiwi::search

@@ -1,8 +1,9 @@
 #include "search/node/permits.h"
 
 #include <algorithm>
-#include <thread>
 #include <vector>
+
+#include "base/thread.h"
 
 namespace kiwi::search {
 namespace {
@@ -36,8 +37,7 @@ bool QueryPermits::Claim::Extend() {
   return true;
 }
 
-QueryPermits::QueryPermits()
-    : free_(std::clamp(std::thread::hardware_concurrency(), 2U, kPermitsMax)) {}
+QueryPermits::QueryPermits() : free_(std::clamp(CoreCount(), 2U, kPermitsMax)) {}
 
 void QueryPermits::Await(Patience patience, std::function<void()> resume) {
   {

@@ -43,12 +43,17 @@ std::string DescribeBuild(const Indexes& indexes, bool loading) {
 }  // namespace
 
 Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
-                 const std::string& data_dir)
+                 runtime::Runtime* runtime, const std::string& data_dir)
     : keyspace_(*keyspace),
       access_(*access),
       catalog_(keyspace, data_dir + "/" + kCrashFileName),
-      merger_(keyspace, &catalog_),
-      indexer_(keyspace, &catalog_, &merger_) {
+      merger_(keyspace, &catalog_, runtime),
+      indexer_(keyspace, &catalog_, &merger_, runtime) {
+  // A shutdown ends all waits. Running queries get another second.
+  runtime->OnStop(runtime::Phase::kBeforeDrain, [this] {
+    stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
+    Tick();
+  });
   keyspace_.records().AddListener(this);
   OnRecordsReplaced();
 }
@@ -59,16 +64,9 @@ void Service::Start() {
   if (!catalog_.enabled()->empty()) WakeThreads();
 }
 
-void Service::Stop() {
-  stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
-  indexer_.Stop();
-  merger_.Stop();
-  Tick();
-}
-
 void Service::Tick() {
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
-  if (!indexes->empty() && !(indexer_.running() && merger_.running())) WakeThreads();
+  if (!indexes->empty() && !(indexer_.started() && merger_.started())) WakeThreads();
   for (const std::shared_ptr<Index>& index : *indexes) index->ResumeAll();
   permits_.Tick(stop_ns_ == INT64_MAX ? SystemClock().MonotonicNs() : INT64_MAX);
 }

@@ -31,14 +31,12 @@ namespace kiwi::search {
 class Service final : private keyspace::RecordListener, private keyspace::DocumentListener {
  public:
   // Construct this before the first entry is applied, and destroy it after the last. `access` locks
-  // `keyspace` for queries. Both must outlive this object.
-  Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
+  // `keyspace` for queries. The pointers must outlive this object.
+  Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access, runtime::Runtime* runtime,
           const std::string& data_dir);
 
   // Begins to build the indexes. Call this after the replay of the log, which it would slow down.
   void Start();
-  // Ends the threads and all waits. Running queries get another second.
-  void Stop();
   // Lets waiting queries check their timeouts. Call this several times a second. Never blocks.
   void Tick();
 

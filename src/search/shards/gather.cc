@@ -8,8 +8,6 @@
 namespace kiwi::search {
 namespace {
 
-constexpr int64_t kFirstRetryPauseMs = 10;
-constexpr int64_t kRetryPauseMsMax = 200;
 // Large queries of other clients cannot fail a command whose replies stay below this size.
 constexpr size_t kSmallRepliesBytes = size_t{256} << 10;
 // The time in which a shard can report its own timeout, which has the more helpful message.
@@ -23,8 +21,7 @@ Gather::Gather(ShardRequest request, int64_t begin_ms, std::shared_ptr<HeldBytes
     : request_(std::move(request)),
       timeout_ms_(std::min(request_.timeout_ms, ShardRequest::kTimeoutMsMax)),
       node_bytes_(std::move(node_bytes)),
-      begin_ms_(begin_ms),
-      pause_ms_(kFirstRetryPauseMs) {}
+      begin_ms_(begin_ms) {}
 
 std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Directory& directory,
                                           FunctionRef<uint64_t(shards::ShardId)> leader_of) {
@@ -37,10 +34,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
   }
 
   const bool due = now_ms >= next_attempt_ms_;
-  if (due) {
-    next_attempt_ms_ = now_ms + pause_ms_;
-    pause_ms_ = std::min(2 * pause_ms_, kRetryPauseMsMax);
-  }
+  if (due) next_attempt_ms_ = now_ms + backoff_.NextMs();
   if (due && !FindMissing(directory)) {
     // All owners have replied, so slots have moved between their replies, or are moving still.
     if (deletes()) deleted_ = Covered();
@@ -60,8 +54,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
     shard.continues = false;
     request_.cursor = shard.cursor;
     request_.timeout_ms = std::min(timeout_ms_, begin_ms_ + timeout_ms_ - now_ms);
-    calls.push_back(
-        {info.id, shard.call, Encode(request_), request_.timeout_ms + kShardReplySlackMs});
+    calls.push_back({info.id, shard.call, request_, request_.timeout_ms + kShardReplySlackMs});
   }
   return calls;
 }

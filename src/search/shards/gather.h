@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/core/state.h"
@@ -29,7 +30,7 @@ class Gather {
   struct Call {
     shards::ShardId shard = shards::kNoShard;
     uint64_t id = 0;  // For OnReply.
-    std::string request;
+    ShardRequest request;
     int64_t timeout_ms = 0;
   };
 
@@ -86,7 +87,7 @@ class Gather {
   size_t own_bytes_ = 0;  // This command's share of *node_bytes_.
   int64_t begin_ms_;
   int64_t next_attempt_ms_ = 0;
-  int64_t pause_ms_;
+  runtime::Backoff backoff_{10ms, 200ms};
   int restarts_ = 0;
   uint64_t last_call_ = 0;
   std::map<shards::ShardId, Shard> shards_;

@@ -1,4 +1,4 @@
-// The messages of shards::Method::kSearch (docs/formats.md, "Search across shards"). Decoding
+// The messages of kQueryShard (docs/formats.md, "Search across shards"). Decoding
 // trusts nothing, because the bytes come from other nodes.
 #pragma once
 
@@ -10,6 +10,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/rpc/rpc.h"
 #include "base/scheduler/priority.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
@@ -61,6 +62,11 @@ struct ShardReply {
   uint64_t cursor = 0;         // Not 0 if a deletion has further steps.
   std::string_view body = {};  // The result of EncodeAnswer, or an encoded IndexInfo.
 };
+
+// The reply is an encoded ShardReply. It stays encoded, because it may be too large to copy on the
+// transport's thread.
+inline constexpr rpc::Method<ShardRequest, std::string> kQueryShard{"search.query", 60s,
+                                                                    rpc::kLeaderOnly | rpc::kBulk};
 
 // Encodes an answer that was made with QueryOptions::for_merging. Fails with the error for the
 // client if it exceeds kShardAnswerBytesMax.

@@ -13,7 +13,6 @@
 #include "commands/acl/users.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
 #include "request/internal_write.h"
@@ -45,7 +44,8 @@ shards::SlotSet SlotsWhere(FunctionRef<bool(uint16_t slot)> included) {
 // One request. Each method ends by handing the job on, or by calling Finish, which destroys it.
 class ShardResponder::Job final : public scheduler::Task, private raft::ReadWaiter {
  public:
-  Job(ShardResponder* owner, Jobs::iterator self, ShardRequest request, shards::Bus::Reply reply)
+  Job(ShardResponder* owner, Jobs::iterator self, ShardRequest request,
+      rpc::Done<std::string> reply)
       : owner_(*owner),
         node_(*owner->local_.node),
         service_(*owner->server_.search),
@@ -89,7 +89,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   Service& service_;
   const Jobs::iterator self_;
   const ShardRequest request_;
-  const shards::Bus::Reply reply_;
+  const rpc::Done<std::string> reply_;
   Patience patience_;
   bool fresh_ = false;
   bool clock_advanced_ = false;
@@ -107,8 +107,6 @@ void ShardResponder::Job::Run() {
   fresh_ = true;
   // A shard without slots must not fail a query, whatever the state of its index.
   if (owner_.local_.store->state()->owned.empty()) return Finish(Encode(ShardReply()));
-  if (node_.feature_level() < keyspace::kSearchLevel)
-    return Finish(Status(StatusCode::kBusy, "it is not at feature level 2 yet"));
   // The client's node may have outdated users, for good if its shard has been removed.
   const acl::AclUserRef user = owner_.server_.users->Find(request_.actor.user);
   if (user == nullptr || user->digest != request_.actor.digest)
@@ -189,23 +187,18 @@ void ShardResponder::Job::Succeed(std::string_view body, uint64_t cursor) {
 ShardResponder::ShardResponder(const shards::LocalShard& local, const commands::ServerView* server,
                                scheduler::PriorityChannel* channel)
     : local_(local), server_(*server), channel_(*channel) {
-  local_.bus->HandleOnLeader(shards::Method::kSearch,
-                             [this](const std::string& bytes, const shards::Bus::Reply& reply) {
-                               OnRequest(bytes, reply);
-                             });
+  local_.bus->Serve(kQueryShard, std::bind_front(&ShardResponder::OnRequest, this));
 }
 
 ShardResponder::~ShardResponder() = default;
 
-void ShardResponder::OnRequest(const std::string& bytes, const shards::Bus::Reply& reply) {
-  Result<ShardRequest> request = shards::DecodeMessage<ShardRequest>(bytes);
-  if (!request.ok()) return reply(request.status());
+void ShardResponder::OnRequest(ShardRequest request, const rpc::Done<std::string>& reply) {
   Job* job = nullptr;
   {
     MutexLock lock(mu_);
     if (jobs_.size() < kShardJobsMax) {
       const auto self = jobs_.emplace(jobs_.end());
-      *self = std::make_unique<Job>(this, self, *std::move(request), reply);
+      *self = std::make_unique<Job>(this, self, std::move(request), reply);
       job = self->get();
     }
   }

@@ -11,6 +11,7 @@
 #include "cluster/shards/node/bus.h"
 #include "cluster/shards/node/local_shard.h"
 #include "commands/core/server_view.h"
+#include "search/shards/messages.h"
 
 namespace kiwi::search {
 
@@ -27,7 +28,7 @@ class ShardResponder {
   class Job;
   using Jobs = std::list<std::unique_ptr<Job>>;
 
-  void OnRequest(const std::string& bytes, const shards::Bus::Reply& reply) KIWI_EXCLUDES(mu_);
+  void OnRequest(ShardRequest request, const rpc::Done<std::string>& reply) KIWI_EXCLUDES(mu_);
   void Remove(Jobs::iterator job) KIWI_EXCLUDES(mu_);
 
   const shards::LocalShard local_;

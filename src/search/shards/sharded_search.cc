@@ -16,8 +16,7 @@
 namespace kiwi::search {
 namespace {
 
-constexpr std::chrono::milliseconds kGatherTimerPeriod(10);
-constexpr std::chrono::seconds kGatherTimerIdleTime(10);  // The idle thread then ends.
+constexpr runtime::Duration kGatherPeriod = 10ms;
 
 }  // namespace
 
@@ -27,26 +26,15 @@ struct ShardedSearch::Call {
 
   Gather gather;
   std::weak_ptr<const Index> index;
-  std::function<bool()> abandoned;        // Valid only while the call is suspended.
-  commands::DetachedCall::Resume resume;  // Set while the call is suspended.
+  std::function<bool()> abandoned;     // Valid only while the call is suspended.
+  std::function<void(Status)> resume;  // Set while the call is suspended.
+  runtime::Timer timer;
 };
 
 ShardedSearch::ShardedSearch(const shards::LocalShard& local, shards::ChangeForwarder* forwarder,
                              commands::ServerView* server, scheduler::PriorityChannel* channel)
-    : local_(local),
-      forwarder_(*forwarder),
-      responder_(local, server, channel),
-      timer_("kiwi-gather", [this] { return AdvanceAll(); }) {
+    : local_(local), forwarder_(*forwarder), responder_(local, server, channel) {
   server->sharded_search = this;
-}
-
-void ShardedSearch::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopped_ = true;
-  }
-  timer_.Stop();
-  AdvanceAll();
 }
 
 void ShardedSearch::Search(commands::Context& ctx, const IndexRef& index, const Request& request) {
@@ -81,7 +69,8 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     return std::nullopt;
   }
   auto call = std::static_pointer_cast<Call>(ctx.detached->state);
-  MutexLock lock(mu_);
+  // A reply from the last suspension may still be arriving.
+  std::optional<MutexLock> lock(std::in_place, mu_);
   const bool replaced = call != nullptr && call->index.lock() != index;
   if (replaced && request.kind == ShardRequest::Kind::kDelete) {
     ctx.reply.Error("ERR another index has replaced this one during the deletion");
@@ -103,38 +92,30 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     return std::nullopt;
   }
   call->gather.request().actor = {ctx.session->user().name, ctx.session->user().digest};
-  ctx.detached->suspend = [this, call](commands::DetachedCall::Resume resume) {
-    bool first = false;
-    {
-      MutexLock suspend_lock(mu_);
-      call->resume = std::move(resume);
-      first = suspended_.empty();
-      suspended_.insert(call);
-      used_ = true;
-    }
-    if (first || !timer_.running()) timer_.Wake();
-    Advance(call);
-  };
+  call->resume = ctx.detached->awaited.emplace().Completion();
+  lock.reset();
+  Advance(call);
   return std::nullopt;
 }
 
 void ShardedSearch::Advance(const CallRef& call) {
   const std::shared_ptr<const shards::ShardState> state = local_.store->state();
   std::vector<Gather::Call> sends;
-  commands::DetachedCall::Resume resume;
+  std::function<void(Status)> resume;
   {
     MutexLock lock(mu_);
     if (!call->resume) return;
     Gather& gather = call->gather;
-    if (stopped_) gather.Fail("TRYAGAIN this node is shutting down");
+    if (local_.stopping()) gather.Fail("TRYAGAIN this node is shutting down");
     if (call->abandoned()) gather.Fail("ERR the client has closed the connection");
-    if (!timer_.running()) gather.Fail("ERR cannot start a thread (see ulimit -u)");
     sends = gather.Advance(local_.NowMs(), state->directory, [this](shards::ShardId shard) {
       return local_.router->LeaderOf(shard).value_or(shards::NodeInfo()).id;
     });
+    local_.runtime()->Cancel(call->timer);
     if (gather.outcome() || gather.TakeMismatch()) {
       resume = std::exchange(call->resume, nullptr);
-      suspended_.erase(call);
+    } else {
+      call->timer = local_.runtime()->In(kGatherPeriod, [this, call] { Advance(call); });
     }
   }
   for (Gather::Call& send : sends) {
@@ -149,22 +130,10 @@ void ShardedSearch::Advance(const CallRef& call) {
       }
       Advance(alive);
     };
-    local_.router->CallLeader(send.shard, shards::Method::kSearch, std::move(send.request),
-                              send.timeout_ms, std::move(on_reply));
+    local_.router->Call(send.shard, kQueryShard.Within(send.timeout_ms * 1ms), send.request,
+                        std::move(on_reply));
   }
-  if (resume) resume();
-}
-
-OnDemandThread::Pause ShardedSearch::AdvanceAll() {
-  std::vector<CallRef> calls;
-  {
-    MutexLock lock(mu_);
-    if (!std::exchange(used_, false) && suspended_.empty()) return std::nullopt;
-    calls.assign(suspended_.begin(), suspended_.end());
-    used_ = !calls.empty();
-  }
-  for (const CallRef& call : calls) Advance(call);
-  return calls.empty() ? std::chrono::milliseconds(kGatherTimerIdleTime) : kGatherTimerPeriod;
+  if (resume) resume({});
 }
 
 }  // namespace kiwi::search

@@ -3,7 +3,6 @@
 
 #include <memory>
 #include <optional>
-#include <set>
 #include <vector>
 
 #include "base/mutex.h"
@@ -13,7 +12,6 @@
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "search/language/request.h"
-#include "search/node/background.h"
 #include "search/node/index.h"
 #include "search/shards/gather.h"
 #include "search/shards/messages.h"
@@ -29,9 +27,6 @@ class ShardedSearch {
   // Registers this object in `server`. See ShardResponder for its lifetime.
   ShardedSearch(const shards::LocalShard& local, shards::ChangeForwarder* forwarder,
                 commands::ServerView* server, scheduler::PriorityChannel* channel);
-
-  // Fails all current and later calls.
-  void Stop() KIWI_EXCLUDES(mu_);
 
   // Blocks for a few seconds at most, until all shards have the definitions that this node has.
   void AwaitDefinitions() { forwarder_.AwaitDistribution(local_.store->users_version()); }
@@ -54,17 +49,12 @@ class ShardedSearch {
                                                  ShardRequest request) KIWI_EXCLUDES(mu_);
   // Sends the requests that are due, and resumes the call if its handler has something to do.
   void Advance(const CallRef& call) KIWI_EXCLUDES(mu_);
-  OnDemandThread::Pause AdvanceAll() KIWI_EXCLUDES(mu_);
 
   const shards::LocalShard local_;
   shards::ChangeForwarder& forwarder_;
   const std::shared_ptr<Gather::HeldBytes> held_bytes_ = std::make_shared<Gather::HeldBytes>(0);
   ShardResponder responder_;
-  Mutex mu_;  // Also guards each Call.
-  std::set<CallRef> suspended_ KIWI_GUARDED_BY(mu_);
-  bool used_ KIWI_GUARDED_BY(mu_) = false;  // A call was suspended since the timer's last round.
-  bool stopped_ KIWI_GUARDED_BY(mu_) = false;
-  OnDemandThread timer_;  // Declared last, because it uses the other fields.
+  Mutex mu_;  // Guards each Call.
 };
 
 }  // namespace kiwi::search

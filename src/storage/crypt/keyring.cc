@@ -11,14 +11,13 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <chrono>
 #include <csignal>
 #include <cstring>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/coding.h"
+#include "base/runtime/runtime.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
@@ -29,24 +28,15 @@ namespace {
 
 constexpr int kKeyPollMs = 50;  // Bounds the delay of a cancellation.
 
-struct KeyDeadline {
-  std::chrono::steady_clock::time_point time;
-  const std::atomic<bool>* cancelled;
-
-  bool Passed() const {
-    return std::chrono::steady_clock::now() >= time || (cancelled != nullptr && cancelled->load());
-  }
-};
-
 Status KeySourceError(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 Status KeySourceTimedOut() { return KeySourceError("it did not finish in time"); }
 
 // Reads `fd` to its end.
-Result<std::string> ReadKeyText(int fd, KeyDeadline deadline) {
+Result<std::string> ReadKeyText(int fd, const runtime::Deadline& deadline) {
   // Allocate the full size up front, because growing would leave copies of keys in freed memory.
   std::string text(kKeyTextBytesMax + 1, '\0');
   for (size_t size = 0; size < text.size();) {
-    if (deadline.Passed()) return KeySourceTimedOut();
+    if (deadline.expired()) return KeySourceTimedOut();
     pollfd wanted{.fd = fd, .events = POLLIN, .revents = 0};
     if (poll(&wanted, 1, kKeyPollMs) <= 0) continue;
     const ssize_t n = read(fd, text.data() + size, text.size() - size);
@@ -60,7 +50,7 @@ Result<std::string> ReadKeyText(int fd, KeyDeadline deadline) {
   return KeySourceError("it has more than 64 KiB");
 }
 
-Result<std::string> ReadKeyFile(const std::string& path, KeyDeadline deadline) {
+Result<std::string> ReadKeyFile(const std::string& path, const runtime::Deadline& deadline) {
   const int fd = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
   if (fd < 0) return KeySourceError(std::strerror(errno));
   Result<std::string> text = ReadKeyText(fd, deadline);
@@ -105,16 +95,13 @@ Result<pid_t> SpawnShell(const std::string& command, int output) {
 }
 
 // Waits for the shell to exit. If the deadline passes first, kills its whole process group.
-Status ReapShell(pid_t pid, KeyDeadline deadline) {
+Status ReapShell(pid_t pid, const runtime::Deadline& deadline) {
   int status = 0;
   pid_t reaped = 0;
-  while ((reaped = waitpid(pid, &status, WNOHANG)) == 0) {
-    if (deadline.Passed()) {
-      kill(-pid, SIGKILL);
-      waitpid(pid, &status, 0);
-      return KeySourceTimedOut();
-    }
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  if (!deadline.Poll([&] { return (reaped = waitpid(pid, &status, WNOHANG)) != 0; })) {
+    kill(-pid, SIGKILL);
+    waitpid(pid, &status, 0);
+    return KeySourceTimedOut();
   }
   if (reaped < 0) return KeySourceError(std::string("cannot wait for it: ") + std::strerror(errno));
   if (!WIFEXITED(status)) return KeySourceError("a signal ended it");
@@ -122,7 +109,7 @@ Status ReapShell(pid_t pid, KeyDeadline deadline) {
   return KeySourceError("it exited with " + std::to_string(WEXITSTATUS(status)));
 }
 
-Result<std::string> RunKeyCommand(const std::string& command, KeyDeadline deadline) {
+Result<std::string> RunKeyCommand(const std::string& command, const runtime::Deadline& deadline) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return KeySourceError(std::strerror(errno));
   const Result<pid_t> pid = SpawnShell(command, ends[1]);
@@ -146,8 +133,7 @@ std::string KeySource::Describe() const {
 Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
   if (!file.empty() && !command.empty())
     return KeySourceError("set either a key file or a key command, not both");
-  const KeyDeadline deadline{
-      std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms), cancelled};
+  const runtime::Deadline deadline = runtime::System().After(timeout_ms * 1ms, cancelled);
   Result<std::string> text =
       file.empty() ? RunKeyCommand(command, deadline) : ReadKeyFile(file, deadline);
   if (!text.ok()) return text.status().WithContext("cannot get keys from " + Describe());

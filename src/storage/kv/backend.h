@@ -48,7 +48,6 @@ struct BackendOptions {
   size_t write_buffer_bytes = size_t{64} << 20;
   size_t block_cache_bytes = size_t{16} << 20;
   int max_open_files = 256;
-  int background_threads = 2;
 
   // Not owned; must outlive the backend. Null: use the operating system's files directly.
   FaultInjectionFs* fault_fs = nullptr;

@@ -49,13 +49,15 @@ def test_a_rolling_restart_keeps_the_keys_of_a_full_cache(start_cluster):
     wait_equal(cluster.servers)
 
 
-def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_its_keys(start_cluster):
+def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_only_its_keys(start_cluster):
     cluster = start_cluster(CACHE | {"maxmemory": "50mb"})
     leader = cluster.leader()
     survivor, other = cluster.followers()
     ok(leader.command("SET", "key", "old"))
     ok(leader.command("ACL", "SETUSER", "app", "on", ">secret"))
     ok(leader.command("CONFIG", "SET", "maxmemory", "60mb"))
+    leader.command("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('one', function() return 1 end)")
+    ok(leader.command("FT.CREATE", "index", "PREFIX", 1, "doc:", "SCHEMA", "tag", "TAG"))
     wait_equal(cluster.servers)
     cluster_id = leader.status()["cluster_id"]
     leader.kill()
@@ -69,9 +71,36 @@ def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_its_keys(s
         assert node.command("GET", "key") is None
         assert (node.status()["cluster_id"], node.status()["generation"]) == (cluster_id, 2)
         assert node.command("AUTH", "app", "secret") == "OK"
-        assert node.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (50 << 20)]
+        assert node.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (60 << 20)]
+        assert node.command("FCALL", "one", 0) == 1
+        assert len(node.command("FT._LIST")) == 1
         wait_condition(node, "cache-emptied")
         assert "recovering" not in node.conditions()
+
+
+@pytest.mark.parametrize("file, valid", [("untouched", "set"), ("saved", "set"), ("reverted", "set"),
+                                         ("deployed", "set"), ("edited", "edited")])
+def test_healing_loads_the_acl_file_only_if_it_was_edited(start_cluster, tmp_path, file, valid):
+    path = tmp_path / "users.acl"
+    path.write_text("user app on >first\n")
+    cluster = start_cluster(CACHE | {"aclfile": path})
+    leader = cluster.leader()
+    if file == "deployed":
+        path.write_text("user app on >first\nuser other on >first\n")
+    if file in ("saved", "reverted"):
+        ok(leader.command("ACL", "SETUSER", "app", "resetpass", ">saved"))
+        ok(leader.command("ACL", "SAVE"))
+    ok(leader.command("ACL", "SETUSER", "app", "resetpass", ">set"))
+    wait_equal(cluster.servers)
+    if file == "edited":  # The survivor cannot tell whether it has missed an ACL LOAD.
+        path.write_text("user app on >edited\n")
+    if file == "reverted":  # A restarted container has the file of its image again.
+        path.write_text("user app on >first\n")
+    restart_at_once(cluster.servers[:2])
+    cluster.wait_serving()
+    for node in cluster.servers:
+        passwords = ("first", "saved", "set", "edited")
+        assert [word for word in passwords if node.ask("AUTH", "app", word) == "OK"] == [valid]
 
 
 def test_an_operator_cannot_recover_the_stale_keys_of_a_survivor(start_cluster):

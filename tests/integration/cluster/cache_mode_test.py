@@ -193,3 +193,15 @@ def test_a_durable_node_without_peers_frees_the_applied_entries(node):
         wait_until("the log's cache is empty", lambda: info(client, "memory")["used_memory_raft_log"] == "0")
         memory = info(client, "memory")
     assert MB < int(memory["used_memory_private"]) < int(memory["used_memory_rss"])
+
+
+def test_a_full_cache_tells_the_other_nodes_about_reads(start_cluster):
+    cluster = start_cluster(CACHE | {"maxmemory": "8mb", "maxmemory-policy": "allkeys-lru"})
+    leader, reader = cluster.leader(), cluster.followers()[0]
+    for key in range(50):
+        ok(leader.command("SET", key, os.urandom(VALUE_BYTES)))
+
+    def only_the_key_in_use_is_fresh():
+        reader.command("STRLEN", 0)
+        return leader.command("OBJECT", "IDLETIME", 0) + 2 <= leader.command("OBJECT", "IDLETIME", 1)
+    wait_until("the leader has heard of the reads", only_the_key_in_use_is_fresh)

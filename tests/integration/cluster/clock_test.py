@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from testing.cluster import STEADY
+from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.leader_changes import depose
 from testing.resp import RespError, encode, ok
@@ -37,9 +37,8 @@ def expiry_works(client, ahead_ms=0):
     wait_until("it expires", lambda: client.command("EXISTS", "soon") == 0)
 
 
-@pytest.mark.parametrize("level, claimed", [(1, []), (2, [b"1-1"])])
-def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node, level, claimed):
-    source, target = start_node(CLOCK_FAULTS), start_node({"raft.feature-level-max": level})
+def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node):
+    source, target = start_node(CLOCK_FAULTS), start_node()
     set_clock(source, DAY_MS)
     with source.client() as client:
         *_, dump = client.pipeline([("XADD", "x", "1-1", "f", "v"), ("XGROUP", "CREATE", "x", "g", 0),
@@ -48,8 +47,8 @@ def test_entries_that_were_delivered_in_the_future_can_be_claimed(start_node, le
         ok(target.command("RESTORE", key, 0, dump))
     assert target.command("XPENDING", "x", "g", "-", "+", 1) == [[b"1-1", b"c", 0, 1]]
     assert target.command("XCLAIM", "x", "g", "d", 1, "1-1", "JUSTID") == []
-    assert target.command("XCLAIM", "x", "g", "d", 0, "1-1", "JUSTID") == claimed
-    assert target.command("XAUTOCLAIM", "y", "g", "d", 0, "-", "JUSTID")[1] == claimed
+    assert target.command("XCLAIM", "x", "g", "d", 0, "1-1", "JUSTID") == [b"1-1"]
+    assert target.command("XAUTOCLAIM", "y", "g", "d", 0, "-", "JUSTID")[1] == [b"1-1"]
 
 
 @pytest.mark.parametrize("days", [1, -1])
@@ -74,6 +73,24 @@ def test_expiry_works_after_a_restart_with_a_corrected_clock(start_node):
     node.start()
     with node.client() as client:
         expiry_works(client)
+
+
+def test_a_restarted_leader_continues_the_clock_of_its_voter(start_cluster):
+    cluster = start_cluster(CLOCK_FAULTS | {"raft.election-timeout-min-ms": 3000})
+    leader, (restarted, survivor) = cluster.leader(), cluster.followers()
+    ok(leader.command("SET", "lock", "held", "EX", 3600))
+    wait_equal(cluster.servers)
+    # The partition lasts until the clock is wrong, and the short timeout decides who wins the election.
+    survivor.command("FAULT.INJECT", "partition")
+    leader.kill()
+    restarted.kill()
+    restarted.args["raft.election-timeout-min-ms"] = 200
+    restarted.start(wait=False)
+    wait_until("the clock is wrong", lambda: isinstance(restarted.ask("FAULT.INJECT", "clock-skew", DAY_MS), int))
+    wait_until("the survivor knows no leader", lambda: survivor.status()["role"] not in ("follower", "leader"))
+    survivor.command("FAULT.CLEAR")
+    wait_until("the nodes serve", lambda: survivor.ask("SET", "other", 1) == "OK")
+    assert survivor.command("GET", "lock") == b"held"
 
 
 def test_an_idle_server_learns_that_its_clock_was_set(start_node):

@@ -124,6 +124,7 @@ def test_replace_fences_the_disk_of_a_dead_member(cluster):
 
 
 @pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.representative(leads=True)
 def test_replace_gives_a_running_member_a_new_disk(cluster, leads):
     node = cluster.leader() if leads else cluster.followers()[0]
     replace(cluster, node.id)

@@ -195,7 +195,7 @@ def test_a_snapshot_ends_the_logins_of_a_user_that_was_deleted_and_created_again
     assert refused(last_reply(send(thief, ("GET", "secret"))))
 
 
-def test_a_subscriber_that_logged_in_during_a_partition_is_closed_after_it(start_cluster):
+def test_a_client_that_logged_in_during_a_partition_cannot_subscribe(start_cluster):
     cluster = start_cluster({"fault.enabled": "yes", "raft.leader-wait-ms": 200})
     follower = cluster.followers()[0]
     operator = login(follower, "default", "any")
@@ -206,9 +206,7 @@ def test_a_subscriber_that_logged_in_during_a_partition_is_closed_after_it(start
     wait_until("the password is set", lambda: other_than(cluster, follower).command(
         "CONFIG", "SET", "requirepass", "pw") in ("OK", RespError("NOAUTH Authentication required.")))
     subscriber = follower.client()
-    assert subscriber.command("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
-    ok(operator.command("FAULT.CLEAR"))
-    assert subscriber.sock.recv(1) == b""
+    assert "LOADING" in str(subscriber.command("SUBSCRIBE", "news"))
 
 
 def other_than(cluster, server):

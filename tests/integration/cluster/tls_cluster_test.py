@@ -188,6 +188,14 @@ def test_a_client_certificate_without_the_secret_opens_nothing():
     assert "another raft.secret" in refusal(result)
 
 
+def test_a_missing_secret_names_the_flag(tmp_path):
+    node = initial_member()
+    (tmp_path / "wrong").write_text("not-the-secret-of-this-cluster")
+    words = ("--timeout", 1, *certificates.client().cli_args(), "recover", address(node))
+    assert "pass --secret-file" in refusal(ctl(*words))
+    assert "pass --secret-file" not in refusal(ctl(*words, "--secret-file", tmp_path / "wrong"))
+
+
 def test_unknown_hosts_join_and_a_wiped_initial_member_rejoins():
     first = initial_member()
     joined = machine(2, {"raft.join": address(first)}).start(wait=False)

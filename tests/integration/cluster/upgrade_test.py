@@ -8,21 +8,18 @@ from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.documents import pattern
 from testing.mixed_load import MixedLoad
-from testing.resp import RespError, ok
+from testing.resp import RespError, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import Server
 from testing.shards import Shards, await_migration, migrate_command
-from testing.upgrades import feature_level, next_build, restart_with, supported_level
+from testing.upgrades import HOLD, LEVEL, feature_level, next_build, restart_with, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
-HOLD = "raft.feature-level-max"
 
 
-def steps_of(section, level=1):
-    """Returns the guide's steps for an upgrade from `level`. The guide itself starts from level 1."""
-    text = re.sub(r"(feature-level-max = |raft_feature_level\w*:)1\b", rf"\g<1>{level}", GUIDE.read_text())
-    return [step for step in Page(text).steps if step[0] == section]
+def steps_of(section):
+    return [step for step in Page(GUIDE.read_text()).steps if step[0] == section]
 
 
 def too_new(level):
@@ -48,6 +45,9 @@ def assert_not_yet(server):
         assert client.command("MULTI") == "OK"
         assert refusal in client.command("NEXTSET", "k", "v")
         assert "EXECABORT" in client.command("EXEC")
+    # Every node runs this script, so the digests differ if one of them knows the command too early.
+    script = "redis.call('INCR', 'scripts') return redis.call('NEXTSET', 'k', 'v')"
+    assert "Unknown command" in error_of(server.command("EVAL", script, 0))
 
 
 def test_a_new_command_waits_for_the_last_node(cluster, seed):
@@ -79,14 +79,13 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
     servers = list(machines.servers.values())
     for server in servers:
         server.wait_ready()
-    level = supported_level(servers[0])
     builds = {"Prepare": paths.kiwi_server(), "Rolling upgrade": next_build(), "Roll back": paths.kiwi_server()}
     with MixedLoad(servers, seed) as load:
         for section in ("Prepare", "Rolling upgrade", "Roll back", "Rolling upgrade", "Finalize the upgrade"):
             for server in servers:
                 server.binary = builds.get(section, server.binary)
             for machine in [1] if section == "Prepare" else machines.servers:
-                for _, _, command, shown in steps_of(section, level):
+                for _, _, command, shown in steps_of(section):
                     follow(machines, section, machine, command, shown)
                 load.await_progress()
             if section == "Rolling upgrade":
@@ -149,16 +148,32 @@ def test_an_older_build_refuses_a_backup_of_a_higher_level(node, tmp_path):
     assert too_new(level) in older.refused_start()
 
 
-def test_new_nodes_start_at_the_level_of_their_build(node, cluster):
-    for server in (node, *cluster.servers):
-        assert feature_level(server) == supported_level(server) > 1
+def test_new_nodes_start_at_the_level_of_their_build(node, start_cluster):
+    assert feature_level(node) == supported_level(node) == LEVEL
+    for server in start_cluster(STEADY, binary=next_build()).servers:
+        assert feature_level(server) == supported_level(server) == LEVEL + 1
+
+
+def test_a_level_below_the_lowest_is_refused():
+    assert f"a level of at least {LEVEL}" in Server({HOLD: LEVEL - 1}).refused_start()
+
+
+def test_only_a_node_that_has_caught_up_blames_the_feature_level(start_cluster):
+    """The level of a node that lags, such as a new member, may be lower than that of its cluster."""
+    args = STEADY | {HOLD: LEVEL, "fault.enabled": "yes", "raft.leader-wait-ms": 500}
+    follower = start_cluster(args, binary=next_build()).followers()[0]
+    wait_until("the follower refuses the command", lambda: "needs feature level" in follower.command("NEXTSET", "k", 1))
+    ok(follower.command("FAULT.INJECT", "partition"))
+    wait_until("the follower refuses reads", lambda: str(follower.command("GET", "key")).startswith("LOADING"))
+    assert error_of(follower.command("NEXTSET", "k", 1)).startswith("LOADING")
+    ok(follower.command("FAULT.CLEAR"))
 
 
 def test_slots_move_only_to_a_shard_of_at_least_the_same_level():
-    with Shards(shards=1, args={HOLD: 1}) as shards:
+    with Shards(shards=1, args={HOLD: LEVEL}, binary=next_build()) as shards:
         shards.add_shard(shards.new_cluster(args={HOLD: 0}))
         old, new = shards.leader(0), shards.leader(1)
-        wait_until("the new shard is ahead", lambda: feature_level(new) > 1)
+        wait_until("the new shard is ahead", lambda: feature_level(new) > LEVEL)
         shards.migrate(0, 1, 0, 9)
         ok(shards.admin(*migrate_command(old, 0, 9), index=1))
-        assert "the target is at feature level 1" in await_migration(new, "failed")["message"]
+        assert f"the target is at feature level {LEVEL}" in await_migration(new, "failed")["message"]

@@ -349,7 +349,9 @@ def test_a_cache_evicts_nothing_for_the_overhead_of_arguments(start_node):
 def test_a_write_that_names_no_key_serves_a_blocked_client_first(server, fill):
     server.command("RPUSH", "jobs", "job", db=1)
     worker = block(server, server.client(), "BLPOP", "jobs", 0)
-    assert server.client().pipeline([fill, ("LPOP", "jobs")])[1] is None
+    client = server.client()
+    client.command(*fill)
+    assert client.command("LPOP", "jobs") is None
     assert worker.read() == [b"jobs", b"job"]
 
 

@@ -1,4 +1,4 @@
-"""`make json-suites SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
+"""`make suite NAME=json-suites SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
 
 The folder holds json-parsing.tar.gz, the test files of https://github.com/nst/JSONTestSuite, and jsonpath-cts.json, the
 file cts.json of https://github.com/jsonpath-standard/jsonpath-compliance-test-suite.

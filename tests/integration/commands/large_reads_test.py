@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from testing.cluster import wait_equal
-from testing.contexts import in_every_context
+from testing.contexts import CONTEXTS, in_every_context
 from testing.resp import encode, pairs, unanswered
 from testing.server import FIXED_POOLS
 from testing.wait import wait_until
@@ -149,6 +149,7 @@ def test_a_large_read_sees_a_consistent_state(start_node):
 
 
 @in_every_context
+@pytest.mark.representative(run=CONTEXTS["plain"])
 def test_sort_stores_a_large_result(cluster, run):
     with cluster.followers()[0].client() as client:
         for size in (4096, 4097):

@@ -51,6 +51,7 @@ def test_command_info_matches_redis(node, reference, resp):
 
 
 @pytest.mark.parametrize("resp", [2, 3])
+@pytest.mark.representative(resp=3)
 def test_random_commands_and_info_match_redis(start_node, start_reference, resp):
     comparison = redis_diff.Comparison(start_node(SMALL_STREAM_NODES), start_reference(SMALL_STREAM_NODES), resp)
     comparison.compare_info()
@@ -76,8 +77,7 @@ def test_one_seed_after_another(seed, pytestconfig):
 
 
 @pytest.mark.parametrize("packed, member", [(0, "m" * 65), (128, "m")], ids=["long", "many"])
-def test_the_member_that_converts_a_sorted_set_keeps_a_negative_zero(node, start_node, reference, packed, member):
+def test_the_member_that_converts_a_sorted_set_keeps_a_negative_zero(node, reference, packed, member):
     commands = [*[("ZADD", "z", i - 64, i) for i in range(packed)], ("ZADD", "z", "-0", member),
                 ("ZRANGE", "z", 0, -1, "WITHSCORES"), ("ZSCORE", "z", member)]
     assert node.client().pipeline(commands) == reference.client().pipeline(commands)
-    assert start_node({"raft.feature-level-max": 1}).client().pipeline(commands)[-1] == b"0", "as in version 0.9"

@@ -66,6 +66,7 @@ def test_a_retry_gets_the_first_reply_after_a_replay_and_a_checkpoint(node, prot
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.representative(protocol=2)
 def test_every_node_has_the_same_receipts(cluster, protocol):
     origin, absent = cluster.followers()
     absent.kill()
@@ -230,6 +231,7 @@ def test_a_full_server_answers_retries_and_refuses_new_calls(cluster):
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random", "volatile-ttl"])
+@pytest.mark.representative(policy="allkeys-lru")
 def test_a_cache_evicts_no_receipt(start_node, policy):
     client = start_node({"maxmemory": "3mb", "maxmemory-policy": policy}).client()
     calls = [once(f"r{i}", "INCR", "n") for i in range(100)]
@@ -255,7 +257,8 @@ def test_the_inner_command_raises_events_and_wakes_clients(node, client):
     waiter.send(encode("BLPOP", "list", 0))
     wait_until("the client blocks", lambda: int(info(client)["blocked_clients"]) == 1)
     push = once("r", "RPUSH", "list", "job")
-    assert client.pipeline([push, push, ("LLEN", "list"), ("LPUSH", "list", "last")]) == [1, 1, 0, 1]
+    assert client.pipeline([push, push]) == [1, 1]
+    assert client.pipeline([("LLEN", "list"), ("LPUSH", "list", "last")]) == [0, 1]
     assert waiter.read() == [b"list", b"job"]
     assert tracker.read() == [b"invalidate", [b"list"]]
     assert [listener.read()[2] for _ in range(3)] == [b"rpush", b"lpop", b"lpush"]

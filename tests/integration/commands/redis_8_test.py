@@ -157,15 +157,6 @@ def test_lag_stays_within_the_stream_if_the_counters_are_wrong(node):
                 ("XGROUP SETID s g 4 ENTRIESREAD 4", "OK"), (LAG, [4, None])])
 
 
-def test_feature_level_1_keeps_the_stream_replies_of_version_0_9_in_writes(start_node):
-    node = start_node({"raft.feature-level-max": 1})
-    stored = LAG.replace("local", "redis.call('SET', 's:copy', 1) local")
-    play(node, [*STREAM, ("XTRIM s MAXLEN 1", 4), (stored, [3, 2]), (LAG, [3, 1]),
-                ("XGROUP SETID s g $ ENTRIESREAD 99", "OK"), (stored, [99, -94]), (LAG, [99, 0]),
-                ("XSETID s 9", "OK"), (LAST.replace("local", "redis.call('SET', 's:copy', 2) local"), None),
-                (LAST, "5-0")])
-
-
 def test_the_scans_of_claim_are_bounded(node):
     node.command("EVAL", "for i = 1, 5000 do redis.call('XADD', 's', i, 'f', 'v') end", 1, "s")
     play(node, [("XGROUP CREATE s g 0", "OK"), ("XREADGROUP GROUP g c STREAMS s >", ...),

@@ -1,4 +1,4 @@
-"""Sends the same random commands on streams and hash fields to Kiwi and to Redis 8.8 (`make redis-8`).
+"""Sends the same random commands on streams and hash fields to Kiwi and to Redis 8.8 (`make suite NAME=redis-8`).
 
 After each command, the test compares the reply, the events, the blocked clients that were served, and the data.
 The functions below accept the deliberate differences, which docs/decisions/096-one-primary.md explains.

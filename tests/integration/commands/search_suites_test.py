@@ -1,4 +1,4 @@
-"""`make search-suites SUITES=FOLDER`: replays recorded replies of FT.SEARCH, and lists those that differ by cause.
+"""`make suite NAME=search-suites SUITES=FOLDER`: replays recorded replies of FT.SEARCH, and groups the differences.
 
 The folder holds search-replies.jsonl.xz, which has the replies of Redis Stack that the compatibility tests of
 https://github.com/valkey-io/valkey-search record. A line with "setup" has the commands that fill an empty server. Each

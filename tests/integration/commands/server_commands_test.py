@@ -101,3 +101,9 @@ def test_each_client_fetches_its_own_backup_up_to_a_limit(node):
     while piece := ok(clients[0].command("RAFT.FETCH_BACKUP", position))[-1]:
         position += len(piece)
     ok(surplus.command("RAFT.FETCH_BACKUP", 0))
+
+
+@pytest.mark.parametrize("write", ["APPEND k", "RPUSH k", "SADD k", "ZADD k 1", "HSET k f", "XADD k * f"])
+def test_a_script_that_writes_may_estimate_memory_usage(client, write):
+    script = "redis.call(unpack(ARGV)) return redis.call('MEMORY', 'USAGE', KEYS[1])"
+    assert 1000 < client.command("EVAL", script, 1, "k", *write.split(), "x" * 1000) < 1200

@@ -46,7 +46,7 @@ def read_varint(stream):
 def listed_backups(archive):
     """Yields the index, term, time and encoded stamp of each backup in the manifest, and stores the changed list."""
     stream = io.BytesIO((archive / "manifest").read_bytes()[:-4])
-    heading = stream.read(len(b"KIWI-ARCHIVE\x01"))
+    heading = stream.read(len(b"KIWI-ARCHIVE\x02"))
     _, *numbers, count = (read_varint(stream) for _ in range(8))
     records = [io.BytesIO(stream.read(read_varint(stream))) for _ in range(count)]
     backups = [[read_varint(r), read_varint(r), read_varint(r) // 2, r.read()] for r in records]
@@ -463,6 +463,7 @@ def test_the_guide_undoes_a_flush(tmp_path):
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.representative(size=1)
 def test_the_archive_never_runs_ahead_of_the_disks(size, archive):
     """After a power cut of all machines, even the former followers alone have all that was archived."""
     with Cluster(FAULTS | STEADY | NO_CHECKS | {"raft.fsync": "no"}, size) as cluster:

@@ -70,6 +70,7 @@ def args(request):
     return {"storage.backend": request.param}
 
 
+@pytest.mark.representative(args="segments")
 def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, args):
     with Server(args, folder=tmp_path / "first") as node:
         with node.client() as client:

@@ -82,6 +82,7 @@ def tamper(path):
 
 @pytest.mark.parametrize("encrypted", [True, False])
 @pytest.mark.parametrize("engine", LOG_ENGINES)
+@pytest.mark.representative(engine="segments")
 def test_files_show_keys_and_values_only_without_encryption(tmp_path, start_node, engine, encrypted):
     node = start_node({"storage.backend": engine} | (keyed(tmp_path, OLD) if encrypted else {}))
     words = fill(node)

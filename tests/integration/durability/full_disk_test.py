@@ -156,6 +156,7 @@ def write_until_refused(node, key_of, size=200_000):
 
 @pytest.mark.parametrize("backend", BACKENDS)
 @pytest.mark.parametrize("fsync, encrypted", [("always", False), ("everysec", True)])
+@pytest.mark.representative(fsync="always")
 def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encrypted):
     keys = {KEY_FILE: write_keys(tmp_path / "keys", new_key())} if encrypted else {}
     node = lone_node({"storage.backend": backend, "raft.fsync": fsync, **keys})
@@ -192,6 +193,7 @@ def test_a_first_password_holds_although_the_full_disk_cannot_store_it():
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.representative(backend="segments")
 def test_a_node_frees_the_log_that_fills_its_disk(backend):
     node = lone_node({"storage.backend": backend, "raft.checkpoint-bytes": "100mb"})
     for _ in range(2):
@@ -209,6 +211,7 @@ def test_a_backend_preallocates_nothing_that_the_reserve_would_have_to_cover(bac
 
 @pytest.mark.parametrize("backend", BACKENDS)
 @pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.representative(backend="segments")
 def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
     node = lone_node({"storage.backend": backend})
 
@@ -317,6 +320,7 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
 
 
 @pytest.mark.parametrize("cluster", BACKENDS, indirect=True)
+@pytest.mark.representative(cluster="segments")
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     """A member starts on a full disk, follows, and catches up when there is space."""
     node = cluster.nodes[3]

@@ -1,9 +1,10 @@
 """The commands that fill the golden files, and the reads that verify them.
 
-A released build writes its data directories, backup and archive once, into tests/golden/<version>/. Every later build
-must find the same data in them (golden_test.py). A new version may add commands: each expected.json keeps what its own
-version saw.
+A released build writes its data directories, backup and archive once, into tests/golden/<version>/. A later build must
+find the same data in them, or refuse them (golden_test.py). A new version may add commands: each expected.json keeps
+what its own version saw.
 """
+import hashlib
 import struct
 
 from testing.resp import ok
@@ -12,6 +13,8 @@ FAR_FUTURE_MS = 4102444800000  # 2100-01-01: an expiry that no test run will see
 QUERIES = (("hashes", "@tags:{All} @cost:[2 4]"), ("hashes", "ismissing(@cost) | @tags:{all}"),
            ("hashes", "@text:haus @place:[1 50 100 km]"), ("documents", "@tags:{t4} @n:[0 9]"),
            ("hashes", "*=>[KNN 2 @vector $v]"))
+LIBRARY = "#!lua name=golden\nredis.register_function('length', function(keys) return redis.call('LLEN', keys[1]) end)"
+SCRIPT = "return redis.call('SCARD', KEYS[1])"
 
 
 def before_checkpoint():
@@ -65,6 +68,15 @@ def documents_before_checkpoint():
         yield ("HSET", f"item:{i}", "tags", f"All;only {i}", "price", i, "text", "Häuser und Gärten",
                "place", f"{i},50", "vector", struct.pack("<2f", i, 1))
         yield ("JSON.SET", f"json:{i}", "$", f'{{"n":{i},"tags":["all","t{i}"],"o":{{"x":0.5,"s":"é"}}}}')
+
+
+def shared_state():
+    """Yields the users, functions, scripts and settings."""
+    yield ("ACL", "SETUSER", "app", "on", ">secret", "~string:*", "&news", "+@read", "-strlen", "(~hash:* +hset)")
+    yield ("ACL", "SETUSER", "retired", "off", ">old")
+    yield ("FUNCTION", "LOAD", LIBRARY)
+    yield ("SCRIPT", "LOAD", SCRIPT)
+    yield ("CONFIG", "SET", "hash-max-listpack-entries", 99)
 
 
 def after_checkpoint():
@@ -136,6 +148,10 @@ def observe(client):
     seen["HPEXPIRETIME hash:fields"] = client.command(
         "HPEXPIRETIME", "hash:fields", "FIELDS", 3, "kept", "early", "late")
     seen["JSON.GET json:3"] = (client.command("JSON.GET", "json:3") or b"").decode()
+    seen["ACL LIST"] = sorted(line.decode() for line in client.command("ACL", "LIST"))
+    seen["FCALL length"] = str(client.command("FCALL", "length", 1, "list:large"))
+    seen["EVALSHA"] = str(client.command("EVALSHA", hashlib.sha1(SCRIPT.encode()).hexdigest(), 1, "set:large"))
+    seen["CONFIG GET"] = client.command("CONFIG", "GET", "hash-max-listpack-entries")[1].decode()
     seen["FT._LIST"] = sorted(name.decode() for name in client.command("FT._LIST"))
     for index, query in QUERIES if seen["FT._LIST"] else ():
         _, *keys = ok(client.command("FT.SEARCH", index, query, "NOCONTENT", "PARAMS", 2, "v", struct.pack("<2f", 1, 0),

@@ -17,7 +17,8 @@ from testing.resp import RespError
 from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
 
-FIRST_COMMANDS = (*golden_data.before_checkpoint(), *golden_data.documents_before_checkpoint())
+FIRST_COMMANDS = (*golden_data.before_checkpoint(), *golden_data.documents_before_checkpoint(),
+                  *golden_data.shared_state())
 
 
 def send(client, commands):
@@ -58,7 +59,7 @@ def save(args, target):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--server", default=str(paths.kiwi_server()))
-    parser.add_argument("--version", required=True, help="the version that writes it, such as 0.9.0")
+    parser.add_argument("--version", required=True, help="the version that writes it, such as 0.11.0")
     args = parser.parse_args()
     folder = paths.ROOT / "tests" / "golden" / args.version
     if folder.exists():

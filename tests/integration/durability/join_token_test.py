@@ -76,7 +76,8 @@ def kill_at_each_sync(node, tmp_path):
 
 
 @pytest.mark.parametrize("source", ["own log", "own checkpoint", "backup"])
-@pytest.mark.parametrize("engine", ["segments", *(pytest.param(e, marks=pytest.mark.slow) for e in LOG_ENGINES[1:])])
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+@pytest.mark.representative(engine="segments", source="own log")
 def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
     old_key, log = new_key(), tmp_path / "log"
     keys = write_keys(tmp_path / "keys", old_key)

@@ -111,20 +111,20 @@ def test_a_follower_saves_all_acknowledged_writes(cluster):
     assert b"acknowledged" in rdb_file(follower).read_bytes()
 
 
-def test_a_file_of_redis_or_of_lost_data_is_neither_loaded_nor_lost(start_node, tmp_path):
-    def replace(folder, content):
+def test_a_file_of_redis_or_of_lost_data_is_not_overwritten(start_node, tmp_path):
+    def replace(folder, content, keys):
         folder.mkdir()
         (folder / "dump.rdb").write_bytes(content)
         node = start_node(folder=folder)
-        assert node.command("DBSIZE") == node.command("LASTSAVE") == 0
+        assert (node.command("DBSIZE"), node.command("LASTSAVE")) == (keys, 0)
         ok(node.command("SET", "order", "new"))
         ok(node.command("SAVE"))
         ok(node.command("SAVE"))
-        assert [file.read_bytes() for file in folder.glob("dump.rdb.*")] == [content]
+        assert [file.read_bytes() for file in folder.glob("dump.rdb.kept-*")] == [content]
         return node
 
-    first = replace(tmp_path / "redis", FILE_OF_REDIS)
-    wiped = replace(tmp_path / "wiped", rdb_file(first).read_bytes())
+    first = replace(tmp_path / "redis", FILE_OF_REDIS, keys=1)
+    wiped = replace(tmp_path / "wiped", rdb_file(first).read_bytes(), keys=0)
     wait_until("the log warns", lambda: "ignoring an RDB file that Kiwi has saved" in wiped.log.read_text())
 
 
@@ -205,6 +205,5 @@ def test_an_aof_is_not_promised(start_node):
 
 
 def test_options_that_ask_for_missing_behaviour_are_refused(client):
-    for setting in (("oom-score-adj", "yes"), ("lua-enable-insecure-api", "yes"), ("shutdown-on-sigterm", "safe"),
-                    ("cluster-require-full-coverage", "yes"), ("cluster-allow-pubsubshard-when-down", "no")):
+    for setting in (("import-mode", "yes"), ("locale-collate", "de_DE"), ("shutdown-on-sigterm", "safe")):
         assert error_of(client.command("CONFIG", "SET", *setting)), setting

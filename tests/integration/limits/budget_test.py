@@ -176,9 +176,8 @@ def test_all_nodes_and_a_replay_stop_at_the_same_call(start_cluster):
     wait_equal(cluster.servers)
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_pipeline_of_runaway_scripts_is_cut_short(start_cluster, level):
-    cluster = start_cluster(LIMITS | STEADY | {"raft.feature-level-max": level})
+def test_a_pipeline_of_runaway_scripts_is_cut_short(start_cluster):
+    cluster = start_cluster(LIMITS | STEADY)
     client = cluster.wait_serving().client()
     runaway = ("EVAL", "redis.call('INCR', 'runs') while true do end", 0)
     innocent = ("ONCE", "receipt", 60, "EVAL", "return redis.call('INCR', 'innocent')", 0)
@@ -186,7 +185,7 @@ def test_a_pipeline_of_runaway_scripts_is_cut_short(start_cluster, level):
     *replies, last = client.pipeline([*[runaway] * 30, innocent])
     ran = sum(reply.startswith(SCRIPT_ENDED) for reply in replies)
     assert ran + sum(reply.startswith("BUSY") for reply in replies) == 30
-    assert ran == 30 if level == 1 else 3 <= ran < 10
+    assert 3 <= ran < 10
     assert last == 1 or last.startswith("BUSY")
     assert client.pipeline([("GET", "runs"), innocent]) == [b"%d" % (ran + 1), 1]
     wait_equal(cluster.servers)

@@ -25,6 +25,7 @@ def commits_of(client, commands):
 
 
 @pytest.mark.parametrize("read_mode", ["lease", "readindex"])
+@pytest.mark.representative(read_mode="lease")
 def test_expiry_keeps_up_under_one_hash_tag(start_cluster, read_mode):
     cluster = start_cluster({"raft.read-mode": read_mode, "raft.fsync": "no"})
     client = cluster.leader().client()
@@ -97,6 +98,7 @@ def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, poli
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lrm", "volatile-lrm"])
+@pytest.mark.representative(policy="allkeys-lrm")
 def test_only_writes_keep_a_key_in_an_lrm_cache(start_node, policy):
     client = start_node({"maxmemory": "4mb", "maxmemory-policy": policy, "maxmemory-samples": 64}).client()
     client.pipeline([("SETEX", key, 1000, 1) for key in ("read", "written")])
@@ -160,6 +162,7 @@ def test_a_deferred_read_does_not_see_the_later_writes_of_its_pipeline(client):
 
 
 @pytest.mark.parametrize("through", ["node", "follower", "shard"])
+@pytest.mark.representative(through="follower")
 def test_watches_and_read_only_scripts_share_the_commits_of_their_pipeline(request, start_shards, through):
     key = "k"
     if through == "shard":

@@ -157,6 +157,7 @@ def test_a_key_keeps_its_history_when_its_encoding_changes(start_node):
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.representative(size=1)
 def test_a_queue_beside_a_full_cache_loses_no_job(start_cluster, size):
     pop_and_reserve = """local job = redis.call('LPOP', KEYS[1])
                          redis.call('ZADD', KEYS[2], ARGV[1], job)

@@ -36,6 +36,7 @@ def slowed():
 @pytest.mark.parametrize("reconnects", [False, True], ids=["pipelined", "reconnecting"])
 @pytest.mark.parametrize("login", [("AUTH",), ("HELLO", 2, "AUTH")], ids=["auth", "hello"])
 @pytest.mark.parametrize("sentinel", [False, True], ids=["data", "sentinel"])
+@pytest.mark.representative(sentinel=False)
 def test_guessed_passwords_are_slowed(node, sentinel, login, reconnects):
     port, user = (node.args["network.sentinel-port"], "default") if sentinel else (node.port, "admin")
     guesses = [(*login, user, f"guess{i}") for i in range(GUESSES)] + [(*login, user, "right")]
@@ -83,6 +84,7 @@ def send_request(port, token, tls=None):
 
 
 @pytest.mark.parametrize("https", [False, True], ids=["http", "https"])
+@pytest.mark.representative(https=False)
 def test_guessed_tokens_are_slowed_and_lock_nobody_out(start_node, https):
     port, tls = free_port(), certificates.client_context() if https else None
     start_node({"metrics.port": port, "metrics.token": "right", "metrics.tls": "yes" if https else "no"}, tls=https)

@@ -86,22 +86,3 @@ def test_no_script_escapes_its_budget(start_node):
         script = f"{setup} for i = 1, 1e9 do {statement} end"
         # Interruptions only add time, so one quick run suffices.
         assert any(processor_seconds(node, script, *args) <= SLOWDOWN_MAX * loop for _ in range(3)), name
-
-
-def test_level_1_stops_a_script_at_the_same_write_as_version_0_9(start_node):
-    script = COLLIDING + """while true do
-        redis.call('INCR', 'rounds')
-        local u = {t[2^52], tonumber('1e300'), ('k%d'):format(#t)}
-        u.x = next(t)
-        pcall(cjson.decode, ('['):rep(20))
-    end"""
-
-    def rounds(level):
-        node = start_node(OPTIONS | {"raft.feature-level-max": level})
-        assert "exceeded the limit" in node.command("EVAL", script, 0)
-        return int(node.command("GET", "rounds"))
-    assert rounds(2) < 2601
-    # The price of a string depends on its bucket, and so on the cluster's random hash seed. About one cluster in twelve
-    # stops a little earlier, with version 0.9 too.
-    counts = (rounds(1) for _ in range(10))
-    assert next(count for count in counts if count >= 2601) == 2601

@@ -22,7 +22,6 @@ SLICE_SEED = 1
 # Cluster clients know the nodes, so cluster mode has no spread layout.
 PARTS = [(condition, layout) for condition in CONDITIONS for layout in ("standalone", "follower", "spread")
          if layout != "spread" or not CONDITIONS[condition].needs_one_slot]
-QUICK_WHEN_SPREAD = ("none", "paused")
 
 
 class Matrix:
@@ -84,9 +83,10 @@ def pytest_generate_tests(metafunc):
         return
     config = metafunc.config
     timeout = pytest.mark.timeout(float(config.getini("timeout")) * max(1, config.option.cells / CELLS))
+    # Each condition runs on one node, and each layout without a condition.
     metafunc.parametrize("condition, layout", [
         pytest.param(condition, layout,
-                     marks=[timeout] + [pytest.mark.slow] * (layout == "spread" and condition not in QUICK_WHEN_SPREAD))
+                     marks=[timeout] + [pytest.mark.representative(layout="standalone")] * (condition != "none"))
         for condition, layout in PARTS])
 
 

@@ -71,6 +71,7 @@ ELSEWHERE = {
     "index-loading": "search/search_node_test.py",
     "key-source-failed": "durability/encryption_test.py",
     "log-diverged": "cluster/quorum_loss_test.py",
+    "memory-pressure": "limits/cache_memory_test.py",
     "needs-recovery": "cluster/identity_test.py",
     "not-voting": "durability/repair_test.py",
     "overloaded": "runtime/breaker_test.py",
@@ -641,6 +642,8 @@ def test_a_short_replay_is_only_a_pause(node):
 def test_a_single_node_says_that_it_replays(systemd):
     node = lone_node()
     with node.client() as client:
+        ok(client.command("SAVE"))
+        saved = client.command("LASTSAVE")
         ok(client.command("CONFIG", "SET", "requirepass", "revoked"))
         ok(client.command("AUTH", "revoked"))
         ok(client.command("RAFT.CHECKPOINT"))
@@ -657,6 +660,7 @@ def test_a_single_node_says_that_it_replays(systemd):
         ok(client.command("AUTH", "revoked"))
         for command in (("CONFIG", "SET", "maxclients", 1), ("SHUTDOWN",)):
             assert error_of(client.command(*command)).startswith("LOADING")
+        assert client.command("LASTSAVE") == saved != 0
         check_loading(client)
         assert (probe(node, "/livez")[0], probe(node, "/readyz")[0]) == (200, 503)
 
@@ -668,6 +672,7 @@ def test_a_single_node_says_that_it_replays(systemd):
 
 
 @pytest.mark.parametrize("sharded", [False, True], ids=["standalone", "shard"])
+@pytest.mark.representative(sharded=False)
 def test_clients_overlap_the_end_of_a_replay(sharded):
     """Most components start after the replay, while clients are served. ThreadSanitizer checks what they share."""
     node = lone_node({"cluster-enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"} if sharded else {})

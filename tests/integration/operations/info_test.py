@@ -15,6 +15,7 @@ UNEXERCISED = {
     r"active_defrag_(running|hits)": "a fragmented heap",
     r"lazyfree_pending_objects": "a report in the moment of freeing",
     r"loading": "a node that has not joined",
+    r"follower_reads_(local|fallback)": "a follower",
     r"sync_partial_ok": "a replica that resumes",
     r"acl_access_denied_(tls_cert|db)": "certificates, and rules for databases",
     r"evicted_clients|client_(query|output)_buffer_limit_disconnections": "clients beyond their limits",

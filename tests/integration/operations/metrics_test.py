@@ -100,7 +100,7 @@ def settled(port, requests):
 
 
 def test_stages_add_up_to_the_total_latency():
-    """A write has seven stages and a read four, which add up to the total. An option turns the measurement off."""
+    """A write has seven stages and a read four, which add up to the total."""
     server, port = metered_node()
     client = server.client()
     for i in range(800):
@@ -123,15 +123,6 @@ def test_stages_add_up_to_the_total_latency():
     assert abs(parts - whole) < 0.001 * whole, (parts, whole)
     shown = info(client, "runtime")
     assert re.match(r"count=\d+,p50=\d+,p99=\d+,p99.9=\d+,sum=\d+$", shown["stage_fsync"]), shown
-
-    assert client.command("CONFIG", "SET", "metrics.stages", "no") == "OK"
-    client.command("PING")
-    before = value(scrape(port), "kiwi_batch_seconds", "_count", priority="normal")
-    for i in range(100):
-        client.command("GET", "k")
-    families = scrape(port)
-    assert value(families, "kiwi_batch_seconds", "_count", priority="normal") == before
-    assert value(families, "kiwi_commands_total", command="get") == 900, "others continue"
 
 
 def test_priorities_have_series_of_their_own():

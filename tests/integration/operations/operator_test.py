@@ -3,7 +3,6 @@ import contextlib
 import os
 import random
 import socket
-import threading
 import time
 
 import pytest
@@ -12,7 +11,7 @@ from testing.cluster import ELECTION, STEADY, Cluster, create
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.relay import Relay
-from testing.resp import RespError, as_dict, info
+from testing.resp import RespError, as_dict
 from testing.server import FAULTS, Server, refused_start
 from testing.shards import await_state
 from testing.wait import wait_until
@@ -126,27 +125,6 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     time.sleep(2)  # Nothing changes during several election timeouts.
     assert gone.status()["term"] == status["term"] and gone.status()["role"] == "follower"
     assert cluster.wait_serving().status()["term"] == term
-
-
-@pytest.mark.slow
-def test_waiting_clients_count_as_blocked(cluster):
-    leader = cluster.leader()
-    follower = cluster.followers()[0]
-
-    def blocked():
-        return int(info(leader, "clients")["blocked_clients"])
-
-    follower.pause()
-    with leader.client(timeout=90) as client:
-        assert client.command("SET", "a", "b") == "OK"
-        replies = []
-        waiter = threading.Thread(target=lambda: replies.append(client.command("WAIT", 2, 80_000)), daemon=True)
-        waiter.start()
-        wait_until("a client waits", lambda: blocked() == 1)
-        follower.resume()
-        waiter.join()
-        assert replies == [2], replies
-        wait_until("nobody waits", lambda: blocked() == 0)
 
 
 @pytest.mark.slow

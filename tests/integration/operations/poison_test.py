@@ -16,7 +16,7 @@ from testing.exposition import health, scrape, value
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
-from testing.server import FIXED_POOLS
+from testing.server import FIXED_POOLS, LONE_WORKER
 from testing.wait import join_all, wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "poison.md"
@@ -109,6 +109,7 @@ def other_writes(servers):
 
 @pytest.mark.parametrize("effect", ["segfault", pytest.param("hang", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("target", ["single", "leader", "follower"])
+@pytest.mark.representative(target="follower")
 def test_service_returns_without_an_operator(start_cluster, target, effect):
     cluster = start_cluster(POISON, 1 if target == "single" else 3)
     with other_writes(cluster.servers):
@@ -126,18 +127,17 @@ def test_service_returns_without_an_operator(start_cluster, target, effect):
 
 @pytest.mark.parametrize("effect", ["stack-overflow", "failed-check", "bad-alloc",
                                     pytest.param("spin", marks=pytest.mark.slow)])
-def test_at_level_1_only_the_record_is_left_out_of_its_entry(start_node, tmp_path, effect):
-    node = start_node(POISON | {"raft.feature-level-max": 1, "metrics.port": free_port(),
-                                "log.audit-file": tmp_path / "audit"})
+def test_a_skip_keeps_the_earlier_records_and_is_reported(start_node, tmp_path, effect):
+    node = start_node(POISON | {"metrics.port": free_port(), "log.audit-file": tmp_path / "audit"})
     poison(node, [("INCR", "before"), ("SET", f"poison:{effect}", 1), ("INCR", "after")])
     wait_skipped([node], 1)
-    assert node.command("MGET", "before", f"poison:{effect}", "after") == [b"1", None, b"1"]
+    assert node.command("MGET", "before", f"poison:{effect}", "after") == [b"1", None, None]
     position, name = bans(node)[0].split("=")
     assert name == "set" and position.endswith(":1")
     assert len(re.findall(rf"while applying the log signal=\d+ position={position} ", node.log.read_text())) == 2
     assert value(scrape(node.metrics_port), "kiwi_raft_skipped_poison_records", node="1") == 1
     node.stop()
-    assert node.shares_keys() or f"poison:{effect}".encode() in (node.folder / "voided-record").read_bytes()
+    assert node.shares_keys() or f"poison:{effect}".encode() in (node.folder / "poison-record").read_bytes()
     lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
     (line,) = [line for line in lines if line["event"] == "skip_poison"]
     assert (line["position"], line["command"]) == (position, "set")
@@ -259,7 +259,7 @@ def test_a_node_that_was_killed_in_a_record_waits_and_retries(start_node, remedy
 
 
 def test_a_second_skip_bans_a_script_until_an_operator_lifts_the_ban(start_node):
-    node = start_node(POISON)
+    node = start_node(POISON | LONE_WORKER)
     script = "return redis.call('SET', ARGV[1], 1)"
     with node.client() as client:
         client.send(encode("EVAL", script, 0, "poison:segfault") + encode("EVAL", script, 0, "poison:bad-alloc"))
@@ -294,7 +294,7 @@ def test_subscribers_get_no_message_of_a_record_that_does_not_finish(start_node)
 
 @pytest.mark.parametrize("remedy", ["return", "consent", "retry"])
 def test_the_cluster_waits_for_a_member_that_is_down(start_cluster, remedy):
-    cluster = start_cluster(POISON, metrics=True)
+    cluster = start_cluster(POISON | LONE_WORKER, metrics=True)
     ok(cluster.leader().command("SET", "kept", 1))
     absent = cluster.followers()[0]
     absent.stop()
@@ -379,6 +379,7 @@ def test_an_acknowledged_record_is_not_skipped_without_consent(start_node):
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.representative(size=1)
 def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
     conf = Page(OPERATIONS.read_text()).conf
     alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)

@@ -123,6 +123,7 @@ OF_THREE = [*ANY, Operator.lose_disk, Operator.replace, Operator.lose_quorum]
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.representative(size=1)
 def test_a_cluster_outlasts_all_procedures(start_cluster, secure, tmp_path, chance, size):
     cluster = start_cluster(secure, size, tls=True)
     Operator([cluster], ["key"], tmp_path, chance).follow(OF_ONE if size == 1 else OF_THREE)

@@ -12,9 +12,11 @@ import signal
 import subprocess
 
 from testing import paths
+from testing.cluster import Cluster
 from testing.documents import pattern
-from testing.load_balancer import GUIDE, HAPROXY
+from testing.load_balancer import GUIDE, HAPROXY, LoadBalancer
 from testing.ports import free_port
+from testing.resp import Client, as_dict
 from testing.runbook import OPERATIONS, Page
 from testing.server import Server, Supervisor
 from testing.wait import wait_until
@@ -152,3 +154,20 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         site.follow(4, f"kiwi-ctl recover --from /var/lib/kiwi-archive --until-index {position} --yes",
                     "… generation 3 serves")
         site.follow(4, f"{REDIS_CLI} get greeting", "hello")
+
+
+def test_haproxy_prefers_the_node_in_its_zone():
+    with Cluster(metrics=True, tls=False) as cluster, LoadBalancer(cluster.servers, prefers_first=True) as balancer:
+        def reached():
+            """Returns the ports of the nodes that six simultaneous connections reach, or None if one of them fails."""
+            with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+                clients = [stack.enter_context(Client(balancer.port)) for _ in range(6)]
+                return {int(as_dict(client.command("CONFIG", "GET", "port"))["port"]) for client in clients}
+            return None
+        near, *others = cluster.servers
+        assert reached() == {near.port}
+        near.stop()
+        wait_until("both other nodes get connections", lambda: reached() == {node.port for node in others}, pause=0.1)
+        near.start()
+        balancer.wait_all_up()
+        assert reached() == {near.port}

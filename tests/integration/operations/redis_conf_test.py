@@ -60,14 +60,14 @@ def test_check_config_writes_nothing(tmp_path):
 @pytest.mark.parametrize("flags", [["--check-config"], []])
 def test_one_run_names_all_errors(tmp_path, flags):
     more, main = tmp_path / "more.ini", tmp_path / "redis.conf"
-    more.write_text("[raft]\nnonsense\nsnapshot-percent = 1\nfsync = maybe\n"
+    more.write_text("[raft]\nnonsense\ncheckpoint-precent = 1\nfsync = maybe\n"
                     "[log\nformat = json\n[log]\nlevels = x=debug\n")
-    main.write_text(f"prot 1\ninclude {more}\nsyslog-enabled yes\nreplicaof 192.0.2.1 1\ntls-port 1\n"
+    main.write_text(f"prot 1\ninclude {more}\nimport-mode yes\nreplicaof 192.0.2.1 1\ntls-port 1\n"
                     "tls-cert-file /nonexistent\ntls-auth-clients no\nuser a +nothing\ndir /dev/null/data\n")
     done = run(main, "--timeout", "x", *flags, env=os.environ | {"KIWI_MAXCLIENTS": "x"})
     errors = [line for line in done.stdout.splitlines() if line.startswith("kiwi-server: ")]
     expected = ("redis.conf:1: prot", "more.ini:2: neither", "more.ini:5: neither", 'did you mean "checkpoint-percent"',
-                "more.ini:4: [raft] fsync", "x=debug names an unknown module", "redis.conf:3: syslog-enabled",
+                "more.ini:4: [raft] fsync", "x=debug names an unknown module", "redis.conf:3: import-mode",
                 "replicates by Raft", "is needed for tls-port", "/nonexistent: cannot be read", "+nothing",
                 "cannot be written", "command line: --timeout", "variable KIWI_MAXCLIENTS")
     assert done.returncode == 1 and len(errors) == len(expected), done.stdout

@@ -90,7 +90,6 @@ def test_a_rolling_restart_fails_no_write(start_cluster, pytestconfig, chance, g
 
 
 def test_status_gates_a_rolling_upgrade(start_cluster, pytestconfig, chance):
-    older = pytestconfig.option.older_server
-    cluster = start_cluster(STEADY, binary=older)
+    cluster = start_cluster(STEADY)
     fill(cluster, pytestconfig.option.megabytes, chance)
-    roll(cluster, await_status, paths.kiwi_server() if older else next_build())
+    roll(cluster, await_status, next_build())

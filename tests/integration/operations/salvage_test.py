@@ -53,6 +53,7 @@ class Drill:
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.representative(size=1)
 def test_the_guide_drops_one_key(tmp_path, size):
     drill = Drill(tmp_path, size)
     ok(drill.nodes[0].command("SET", "unloadable", 41))

@@ -118,6 +118,7 @@ def permissive_umask():
 
 
 @pytest.mark.parametrize("backend", LOG_ENGINES)
+@pytest.mark.representative(backend="segments")
 def test_files_are_private(backend, tmp_path):
     top = tmp_path / "files"
     top.mkdir()

@@ -172,7 +172,7 @@ def test_a_malformed_target_stops_the_start(url, more, message):
 
 @pytest.mark.soak
 def test_opentelemetry_decodes_the_spans(collector, start_cluster):
-    """`make otlp` installs OpenTelemetry's own decoder, which Debian lacks."""
+    """`make suite NAME=otlp` installs OpenTelemetry's own decoder, which Debian lacks."""
     cluster = start_cluster(STEADY | exporting(collector.url, 1), metrics=True)
     traced(cluster.followers()[0], ("SET", "a", 1), ("HGET", "a", "b"))
     with cluster.leader().client() as client:

@@ -100,7 +100,6 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         "runtime.breaker.window-ms": 1000,
         "runtime.scaling.storage-response-high-us": 60_000_000, "runtime.scaling.storage-response-low-us": 20000,
         "runtime.scaling.min-gain-percent": 1000, "runtime.scaling.cooldown-ms": 1000,
-        "runtime.scaling.cooldown-max-ms": 1000,
     }
     node = start_node(options)
     operator = node.client()

@@ -1,15 +1,12 @@
-"""Search on three nodes: followers, snapshots, a change of the leader, and the upgrade from version 0.9."""
+"""Search on three nodes: followers, snapshots, and a change of the leader."""
 import contextlib
 import signal
 
-from testing import paths
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.resp import error_of, ok
-from testing.upgrades import feature_level, restart_with
 from testing.wait import wait_until
 
 CREATE = ("FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", "n", "NUMERIC")
-HOLD = "raft.feature-level-max"
 
 
 def keys_with(server, number):
@@ -109,22 +106,3 @@ def test_a_node_that_regains_its_quorum_is_ready_while_it_builds_a_new_index(sta
     ok(follower.command("FAULT.CLEAR", partition))
     wait_condition(follower, "index-building")
     wait_until("the node is ready", lambda: follower.status()["ready"] == "yes")
-
-
-def test_search_waits_for_the_last_node_of_version_0_9(start_cluster, pytestconfig):
-    """`make test-upgrade` passes the real version 0.9. Otherwise this build stands in for it, at feature level 1."""
-    cluster = start_cluster(STEADY | {HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())
-    ok(cluster.leader().command("HSET", "d:1", "n", 1))
-    upgraded = None
-    for server in (*cluster.followers(), cluster.leader()):
-        if upgraded:
-            assert "needs feature level 2" in error_of(upgraded.command(*CREATE))
-            assert "Unknown command" in error_of(upgraded.command(
-                "EVAL", "redis.call('INCR', 'scripts') return redis.call(unpack(ARGV))", 0, *CREATE))
-        server.args[HOLD] = 0
-        restart_with(upgraded := server, paths.kiwi_server())
-        cluster.wait_serving()
-    wait_until("the level rises", lambda: all(feature_level(server) == 2 for server in cluster.servers))
-    ok(upgraded.command(*CREATE))
-    assert [keys_with(server, 1) for server in cluster.servers] == [[b"d:1"]] * 3
-    wait_equal(cluster.servers)

@@ -277,6 +277,7 @@ class Run:
 
 
 @pytest.mark.parametrize("shards, nodes", [(1, 1), (1, 3), (3, 1), pytest.param(2, 3, marks=pytest.mark.slow)])
+@pytest.mark.representative(nodes=1)
 def test_queries_agree_with_the_model(chance, shards, nodes):
     Run(chance, shards, nodes, keys=180).play()
 

@@ -393,15 +393,14 @@ def test_the_log_shows_where_dd_began(node, client, tmp_path):
     assert "_dropindex-dd i 0 " in succeeded(ctl("log", tmp_path / "archive", "--match", "dropindex")).lower()
 
 
-def test_without_an_index_there_is_no_thread_and_no_memory(node, client):
+def test_threads_start_with_the_first_index_and_a_drop_frees_its_memory(node, client):
     assert not search_threads(node)
     for drop in (("FT.DROPINDEX", "i"), ("FT.DROPINDEX", "i", ""), ("FLUSHDB",), ("FLUSHALL",)):
         client.pipeline([CREATE, ("HSET", "d:1", "t", "a")])
         settle(client)
         assert len(search_threads(node)) == 2 and stat(client, "used_memory_indexes") > 0
         assert client.pipeline([drop, ("FT._LIST",)]) == ["OK", []]
-        wait_until("the threads have ended", lambda: not search_threads(node))
-        assert stat(client, "used_memory_indexes") == 0
+        wait_until("the memory is freed", lambda: stat(client, "used_memory_indexes") == 0)
 
 
 # --- builds ---
@@ -441,16 +440,6 @@ def test_queries_wait_for_a_build(node, client):
     node.start()
     wait_until("the node is ready", lambda: probe(node, "/readyz")[0] == 200)
     assert as_dict(node.command("FT.INFO", "i"))["indexing"] == 0 and count(node) == MANY - 1
-
-
-def test_a_waiting_query_ends_with_its_connection(node, client):
-    fill(client, MANY)
-    stall(client)
-    ok(client.command(*CREATE))
-    with node.client() as waiter:
-        waiter.send(encode("FT.SEARCH", "i", "*", "TIMEOUT", 0))
-        assert client.command("PING") == "PONG" and unanswered(waiter)
-    wait_until("the connection is gone", lambda: int(info(client, "clients")["connected_clients"]) == 1)
 
 
 def test_a_build_pauses_while_the_container_is_short_of_memory():

@@ -172,6 +172,7 @@ def test_wrong_addresses_change_nothing(start_shards):
 
 
 @pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.representative(index=1)
 def test_shard_that_moves_with_an_older_disk_does_not_serve(start_shards, tmp_path, index):
     shards = start_shards()
     older = shards.leader(index)

@@ -10,13 +10,12 @@ import pytest
 from durability.random_state import StateBuilder
 from testing import command_generator as names
 from testing.cluster import STEADY
-from testing.paths import is_sanitized, kiwi_server
+from testing.paths import is_sanitized
 from testing.resp import RespError, encode, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
-from testing.upgrades import feature_level, restart_with
+from testing.upgrades import HOLD, LEVEL, finalize_upgrade, next_build, unpin
 from testing.wait import join_all, wait_until
 
-HOLD = "raft.feature-level-max"
 SLOT = key_slot("{t}")
 KINDS = ("list", "zset", "hash", "stream", "set", "string", "json")
 
@@ -191,36 +190,24 @@ def test_a_changed_setting_fails_the_migration(start_shards):
     assert "a setting that affects writes was changed" in resume(source, "failed")
 
 
-def unpin(server):
-    del server.args[HOLD]
-    restart_with(server, kiwi_server())
-
-
-def finalize_upgrade(server):
-    unpin(server)
-    wait_until("the level rises", lambda: feature_level(server) == 2)
-
-
-@pytest.mark.parametrize("level", [1, 2])
-def test_writes_are_repeated_at_the_level_of_the_source(start_shards, pytestconfig, level):
-    """`make test-upgrade` passes version 0.9 as --older-server. Level 2 limits ENTRIESREAD, and level 1 does not."""
-    shards = start_shards(balanced=False, args={HOLD: 1}, binary=pytestconfig.option.older_server or kiwi_server())
+@pytest.mark.parametrize("level", [LEVEL, LEVEL + 1])
+def test_writes_are_repeated_at_the_level_of_the_source(start_shards, level):
+    shards = start_shards(balanced=False, args={HOLD: LEVEL}, binary=next_build())
     source, target = shards.leader(0), shards.leader(1)
     finalize_upgrade(target)
-    if level == 2:
+    if level > LEVEL:
         finalize_upgrade(source)
     shards.await_agreement()
-    count = fill(source, "stream", "{t}stream", 1)
+    count = fill(source, "string", "{t}string", 1)
     begin_paused(source, target)
     wait_until("the key is copied", lambda: figure(target, "used_memory_dataset") > count * 180)
-    ok(source.command("XGROUP", "CREATE", "{t}stream", "workers", "$", "ENTRIESREAD", count + 1))
+    ok(source.command("APPENDLEVEL", "{t}string"))
     resume(source)
-    [group] = target.command("XINFO", "GROUPS", "{t}stream")
-    assert group[group.index(b"entries-read") + 1] == (count + 1 if level == 1 else count)
+    assert target.command("GETRANGE", "{t}string", -2, -1) == b"x%d" % level
 
 
 def test_the_target_refuses_writes_once_the_source_is_at_a_higher_level(start_shards):
-    shards = start_shards(1, args=STEADY | {HOLD: 1})
+    shards = start_shards(1, args=STEADY | {HOLD: LEVEL}, binary=next_build())
     cluster = shards.add_shard(shards.new_cluster(nodes=3))
     *others, pinned = cluster.servers
     for server in others:
@@ -235,7 +222,7 @@ def test_the_target_refuses_writes_once_the_source_is_at_a_higher_level(start_sh
     ok(source.command("XGROUP", "CREATE", "{t}stream", "workers", "$"))
     # The next pause comes before the handover, which compares the levels too.
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
-    assert "the target is at feature level 1" in await_migration(source, "failed")["message"]
+    assert f"the target is at feature level {LEVEL}" in await_migration(source, "failed")["message"]
 
 
 @pytest.mark.slow

@@ -78,6 +78,7 @@ def test_cluster_mode_is_turned_on_node_by_node(start_cluster):
 
 
 @pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.representative(index=1)
 def test_older_directory_serves_no_moved_slots(start_shards, tmp_path, index):
     shards = start_shards()
     older, other = shards.leader(index), shards.leader(1 - index)
@@ -129,6 +130,7 @@ def test_witness_logs_a_migration_between_two_other_shards(start_shards, tmp_pat
 
 
 @pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.representative(index=0)
 def test_older_shard_revives_no_deleted_user(start_shards, tmp_path, index):
     shards = start_shards()
     older, other = shards.leader(index), shards.leader(1 - index)
@@ -398,6 +400,7 @@ def test_shards_take_no_backup_with_other_databases(start_shards, node, tmp_path
 
 
 @pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.representative(index=1)
 def test_copy_of_a_running_shard_never_takes_over(start_shards, index):
     shards = start_shards()
     original, other = shards.leader(index), shards.leader(1 - index)
@@ -538,6 +541,7 @@ def test_plan_of_a_restore_names_the_slots_that_it_leaves(start_shards, tmp_path
 
 
 @pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.representative(index=1)
 def test_wiped_shard_is_uninitialized_and_never_a_second_owner(start_shards, index):
     shards = start_shards()
     wiped, other = shards.leader(index), shards.leader(1 - index)

@@ -40,8 +40,8 @@ def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
     with removed.client() as former, first.client() as listener:
         ok(former.command("AUTH", "former", "secret"))
         listener.command("SUBSCRIBE", "news")
-        former.command("PUBLISH", "news", "forged")
         assert "fenced" in error_of(former.command("SHARD", "DRAIN", 2))
+        assert "removed" in error_of(former.command("PUBLISH", "news", "forged"))
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 

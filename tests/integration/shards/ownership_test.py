@@ -7,7 +7,8 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.resp import encode, error_of, info, ok, unanswered
-from testing.shards import await_migration, key_slot, migrate_command, shard_status
+from testing.server import FIXED_POOLS
+from testing.shards import await_migration, key_slot
 from testing.wait import wait_until
 
 SLOT = key_slot("{m}")  # This slot moves, and that of "{s}" stays.
@@ -19,7 +20,7 @@ GET_UNDECLARED = "return redis.call('get', ARGV[1])"
 @pytest.fixture
 def shards(start_shards):
     """Two shards of one node, of which the first has all slots."""
-    return start_shards(balanced=False)
+    return start_shards(balanced=False, args=FIXED_POOLS)
 
 
 def moved_to(server):
@@ -41,18 +42,6 @@ def replies(client, count):
 def await_blocked(server, count):
     with server.client() as client:
         wait_until("the clients are blocked", lambda: int(info(client, "clients")["blocked_clients"]) == count)
-
-
-def begin_migration(shards, phase):
-    """Begins to move SLOT from the first shard to the second, and holds the migration in the phase."""
-    source = shards.leader(0)
-    # A late change of the directory would wait for all stripes, and hold up the copy in unapplied_freeze.
-    wait_until("the directory has all addresses",
-               lambda: all(node["port"] for shard in shard_status(source)["shards"] for node in shard["nodes"]))
-    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
-    ok(shards.admin(*migrate_command(shards.leader(1), SLOT, SLOT)))
-    await_migration(source, phase)
-    ok(source.command("DBSIZE"))  # It waits for the stripes, so the slot states have followed the phase.
 
 
 def resume_migration(server, outcome="success"):
@@ -103,7 +92,7 @@ def test_a_frozen_slot_holds_its_commands_until_it_has_moved(shards):
     staying = send(source, ("BLPOP", "{s}list", 0))
     await_blocked(source, 3)
 
-    begin_migration(shards, "frozen")
+    shards.hold_migration(SLOT, "frozen")
     waiting = [send(source, command) for command in [
         ("GET", "{m}n"), ("INCR", "{m}n"), ("DEL", "{m}missing"), ("SET", "{m}large", LARGE), once, ("WATCH", "{m}n"),
         ("EVAL", INCR, 1, "{m}n"), ("BLPOP", "{m}list", 0), ("SSUBSCRIBE", "{m}"), ("SPUBLISH", "{m}", "text")]]
@@ -147,7 +136,7 @@ def test_waiting_commands_run_after_an_abort(shards):
     source = shards.leader(0)
     popper, impatient = send(source, ("BLPOP", "{m}list", 0)), send(source, ("BLPOP", "{m}other", 1))
     ok(source.command("SET", "{m}k", "v"))
-    begin_migration(shards, "frozen")
+    shards.hold_migration(SLOT, "frozen")
     assert replies(impatient, 1) == [None]
     pusher = send(source, ("RPUSH", "{m}list", "a"), ("INCR", "{m}n"), ("GET", "{m}n"))
     script = send(source, ("EVAL", GET_UNDECLARED, 0, "{m}k"))
@@ -161,7 +150,7 @@ def test_waiting_commands_run_after_an_abort(shards):
 
     target = shards.leader(1)
     await_migration(target, "failed", "cancelled")
-    begin_migration(shards, "frozen")
+    shards.hold_migration(SLOT, "frozen")
     flushes = [send(source, ("FLUSHALL",)), send(source, ("MULTI",), ("FLUSHDB",), ("EXEC",))]
     assert [flushes[1].read(), flushes[1].read()] == ["OK", "QUEUED"]
     assert all(map(unanswered, flushes))
@@ -173,7 +162,7 @@ def test_waiting_commands_run_after_an_abort(shards):
 def test_writes_that_are_logged_after_the_freeze_have_no_effect(shards):
     source, target = shards.leader(0), shards.leader(1)
     moved = moved_to(target)
-    begin_migration(shards, "copying")
+    shards.hold_migration(SLOT, "copying")
     with unapplied_freeze(source):
         pipeline = send_behind(source, ("INCR", "{s}n"), ("INCR", "{m}n"), ("PING",), ("GET", "{m}n"), ("MULTI",),
                                ("INCR", "{m}n"), ("EXEC",), ("INCR", "{s}n"))
@@ -237,7 +226,7 @@ def test_followers_skip_the_same_writes_and_redirect_without_a_majority(start_sh
     followers = shards.clusters[0].followers()
     reader = send(followers[0], ("READONLY",), ("XREAD", "BLOCK", 0, "STREAMS", "{m}stream", "$"))
     await_blocked(followers[0], 1)
-    begin_migration(shards, "copying")
+    shards.hold_migration(SLOT, "copying")
     with unapplied_freeze(source):
         writer = send_behind(source, ("INCR", "{s}n"), ("INCR", "{m}n"))
     resume_migration(source)
@@ -251,13 +240,3 @@ def test_followers_skip_the_same_writes_and_redirect_without_a_majority(start_sh
     followers[1].kill()
     wait_until("the shard is down", lambda: error_of(followers[0].command("GET", "{s}n")).startswith("CLUSTERDOWN"))
     assert followers[0].command("GET", "{m}n") == moved_to(target)
-
-
-@pytest.mark.soak
-def test_a_wait_for_a_slot_ends_by_itself_and_at_shutdown(shards):
-    source = shards.leader(0)
-    begin_migration(shards, "frozen")
-    assert error_of(source.command("INCR", "{m}n")).startswith("TRYAGAIN")
-    with send(source, ("INCR", "{s}n"), ("INCR", "{m}n")) as client:
-        assert client.read() == 1
-        source.stop()

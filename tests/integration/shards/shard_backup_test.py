@@ -129,6 +129,7 @@ def test_all_shards_roll_back_to_a_time_although_one_was_idle(shards, tmp_path):
 
 
 @pytest.mark.parametrize("wiped", [False, True])
+@pytest.mark.representative(wiped=False)
 def test_all_shards_roll_back(shards, folder, wiped):
     cluster_id = shards.servers[0].status()["cluster_id"]
     shards.migrate(0, 1, 0, 2000)
@@ -161,6 +162,7 @@ def test_another_cluster_takes_the_backup_in_its_own_layout(start_shards, folder
 
 
 @pytest.mark.parametrize("lost", [0, 1])
+@pytest.mark.representative(lost=0)
 def test_a_restore_needs_no_password_and_revives_none(start_shards, folder, lost):
     shards = start_shards(2)
     first, server, key = shards.servers[0], shards.servers[lost], shards.key_on(lost)

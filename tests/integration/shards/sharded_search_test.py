@@ -5,18 +5,15 @@ import threading
 
 import pytest
 
-from testing import paths
 from testing.cluster import STEADY
 from testing.ctl import ctl, recover, succeeded
 from testing.resp import RespError, as_dict, error_of, info, ok, unanswered
 from testing.shards import SLOTS, Shards, await_migration, key_slot, migrate_command
-from testing.upgrades import feature_level, restart_with
 from testing.wait import join_all, wait_until
 
 CREATE = ("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC", "tag", "TAG",
           "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
 ALL = ("FT.SEARCH", "docs", "*", "NOCONTENT", "SORTBY", "n", "LIMIT", 0, 10_000, "TIMEOUT", 50_000)
-HOLD = "raft.feature-level-max"
 
 
 def vector(x):
@@ -340,32 +337,3 @@ def test_queries_outlast_the_loss_of_a_leader(start_shards, fault):
         assert all(server.command(*ALL) == all_of(100) for server in others)
         leader.start() if fault == "kill" else leader.resume()
         shards.await_agreement()
-
-
-@pytest.mark.parametrize("early", [0, 1], ids=["shard 1 first", "shard 2 first"])
-def test_a_shard_gets_the_indexes_after_its_upgrade(start_shards, pytestconfig, early):
-    """`make test-upgrade` passes version 0.9 as --older-server. Otherwise this build is held at feature level 1."""
-    shards = start_shards(2, args={HOLD: 1}, binary=pytestconfig.option.older_server or paths.kiwi_server())
-    first, second = shards.servers
-    fill(shards, [document(n) for n in range(20)])
-
-    def upgrade(server):
-        del server.args[HOLD]
-        restart_with(server, paths.kiwi_server())
-        wait_until("the level rises", lambda: feature_level(server) == 2)
-        shards.await_agreement()
-
-    upgrade(shards.servers[early])
-    if early == 0:
-        ok(first.command(*CREATE))
-        error = error_of(first.command(*ALL[:-1], 100))
-        assert "shard 2" in error and ("feature level 2" in error or "upgrade it" in error)
-    else:
-        assert error_of(second.command(*CREATE)).startswith("ERR nothing was changed")
-    ok(first.command("ACL", "SETUSER", "later"))
-    assert b"later" in second.command("ACL", "USERS")
-    upgrade(shards.servers[1 - early])
-    if early == 1:
-        ok(second.command(*CREATE))
-    wait_until("shard 2 has the index", lambda: second.command("FT._LIST") == [b"docs"])
-    assert first.command(*ALL) == second.command(*ALL) == all_of(20)

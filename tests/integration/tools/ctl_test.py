@@ -137,6 +137,13 @@ def test_the_password_comes_from_an_option_or_the_environment():
             assert "trying again" not in refused.stderr
 
 
+def test_a_missing_password_names_the_flag():
+    server = Server({"requirepass": "secret"})
+    server.start(wait=False)
+    refused = ctl("--node", f"127.0.0.1:{server.port}", "status", env={"REDISCLI_AUTH": ""})
+    assert refused.returncode == 1 and "NOAUTH" in refused.stderr and "--password-file" in refused.stderr, refused
+
+
 def test_a_server_that_echoes_auth_reveals_no_password():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         def echo():

@@ -44,6 +44,13 @@ def test_certificates_are_verified(start_node, tmp_path, flags, error):
     assert result.returncode == bool(error) and (error or "") in result.stderr, result
 
 
+def test_an_unknown_ca_names_the_flag(start_node, tmp_path):
+    node = start_node(tls=True)
+    outsider = certificates.CA(tmp_path / "other", "other").issue("outsider")
+    assert "pass the node's CA with --cacert" in ctl("--cacert", outsider.ca, "checkpoint", node=node).stderr
+    assert "pass the node's CA" not in ctl("--sni", "other.example", "checkpoint", node=node).stderr
+
+
 @pytest.mark.parametrize("scheme", ["rediss", "valkeys"])
 def test_the_scheme_of_a_url_turns_tls_on(start_node, scheme):
     own = certificates.client()

@@ -280,6 +280,7 @@ def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_r
 
 @pytest.mark.parametrize("cutover", [[], ["--cutover", "--no-watch"]], ids=["follow", "cutover"])
 @pytest.mark.parametrize("change", ["promoted", "adopted"])
+@pytest.mark.representative(cutover=[])
 def test_a_chained_replica_must_stay_in_the_tree(change, cutover, node, master, replica, start_reference, tmp_path):
     chained = start_reference()
     follow(chained, replica)
@@ -510,6 +511,7 @@ def test_any_node_of_a_cluster_names_it_for_unpause(node, start_reference):
 
 
 @pytest.mark.parametrize("is_kiwi", [False, True])
+@pytest.mark.representative(is_kiwi=False)
 def test_a_slot_that_moves_away_and_back_fails_the_import(is_kiwi, node, start_reference, start_shards, tmp_path):
     shards = start_shards(2) if is_kiwi else None
     servers = [shards.leader(0), shards.leader(1)] if is_kiwi else start_valkey_cluster(start_reference)

@@ -99,11 +99,6 @@ def test_only_the_importer_writes(node, client):
     assert "is not running" in error_of(importer.command("SET", "k", 3))
 
 
-def test_the_mode_needs_feature_level_2(start_node, source):
-    node = start_node({"raft.feature-level-max": 1})
-    assert "needs feature level 2" in refusal(ctl("import", source_url(source), node=node))
-
-
 def test_a_cache_evicts_nothing_until_the_mode_ends(start_node):
     node = start_node({"storage.backend": "memory", "maxmemory": "2mb"})
     replies = begin_import(node).pipeline([("SET", i, "v" * 10_000) for i in range(400)])
@@ -233,6 +228,7 @@ def test_the_expected_pause_says_what_must_be_read_again(forbidden, keys, node, 
 
 
 @pytest.mark.parametrize("is_kiwi", [False, True])
+@pytest.mark.representative(is_kiwi=False)
 def test_the_permissions_in_the_guide_suffice(is_kiwi, node, start_reference, start_node):
     source = start_node() if is_kiwi else start_reference(NO_DELAY)
     rules = re.search(r"`(~\* .*?)`,\s+and on Kiwi also `(.*?)`", (paths.ROOT / "docs/guides/migrate.md").read_text())

@@ -157,6 +157,7 @@ def test_a_large_import_outlasts_the_connection_to_redis(node, start_reference):
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])
+@pytest.mark.representative(diskless="yes")
 def test_an_import_follows_concurrent_writes(diskless, node, start_reference):
     """Kiwi has at the end what a replica of Redis has: some details of streams differ on all replicas."""
     replica = start_reference()
@@ -493,6 +494,7 @@ def test_the_end_of_the_source_completes_nothing(node, start_reference):
 
 
 @pytest.mark.parametrize("psync", [True, False])
+@pytest.mark.representative(psync=True)
 def test_following_fails_after_a_promotion(psync, node, start_reference, tmp_path):
     master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)
     follow(replica, master)
@@ -746,9 +748,10 @@ def test_opcode_243_is_skipped_in_both_dialects(header, record, node, tmp_path):
     assert done.returncode == 0 and node.command("GET", "k") == b"v", done
 
 
-def test_a_first_start_names_the_files_of_redis(start_node, tmp_path):
+def test_a_first_start_names_the_files_of_redis_that_it_ignores(start_node, tmp_path):
     shutil.copytree(RECORDED / "valkey-9.1", tmp_path / "appendonlydir")
     (tmp_path / "dump.rdb").write_bytes(rdb_file(b"\0\1k\1v"))
     node = start_node(folder=tmp_path)
-    wait_until("the log names both", lambda: re.findall(r"kiwi-ctl import.*/([\w.]+)", node.log.read_text()) ==
-               ["appendonlydir", "dump.rdb"])
+    assert node.command("GET", "k") == b"v"
+    wait_until("the log names the other", lambda: re.findall(r"kiwi-ctl import.*/([\w.]+)", node.log.read_text()) ==
+               ["appendonlydir"])

@@ -57,6 +57,7 @@ def test_documents_that_kiwi_cannot_read_are_listed(node, tmp_path):
 
 
 @pytest.mark.parametrize("psync", [True, False], ids=["psync", "scan without DUMP"])
+@pytest.mark.representative(psync=True)
 def test_an_import_follows_documents(node, start_node, tmp_path, psync):
     source = start_node()
     url = f"redis://127.0.0.1:{source.port}" if psync else managed_url([source], "dump")

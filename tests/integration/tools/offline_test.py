@@ -34,6 +34,7 @@ def commands(folder, *options):
 
 
 @pytest.mark.parametrize("engine", LOG_ENGINES)
+@pytest.mark.representative(engine="segments")
 def test_the_tools_read_every_engine_and_change_nothing(start_node, tmp_path, engine):
     node = start_node({"raft.log-engine": engine, "raft.log-dir": tmp_path / "log"})
     ok(node.command("SET", "a", 1))

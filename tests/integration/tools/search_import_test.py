@@ -28,6 +28,7 @@ def definitions(server):
 
 
 @pytest.mark.parametrize("sharded", [False, True], ids=["one node", "shards"])
+@pytest.mark.representative(sharded=False)
 def test_a_cutover_leaves_the_indexes_of_the_source(start_node, start_shards, tmp_path, sharded):
     source = start_node()
     target = start_shards(2).leader(1) if sharded else start_node()

@@ -17,6 +17,7 @@ class CgroupLimitTest : public ::testing::Test {
     std::ofstream(root_.Child(name)) << text;
   }
   std::optional<uint64_t> Limit() const { return CgroupLimitBytes(root_.path()); }
+  uint64_t Used() const { return ReadCgroupUsage(root_.path()).value().unreclaimable_bytes; }
 
  private:
   testing::TempDir root_;
@@ -40,6 +41,16 @@ TEST_F(CgroupLimitTest, AContainerOfVersionOneSeesItsGroupAtTheMountPoint) {
   Write("proc/self/cgroup", "5:pids:/docker/a\n4:memory:/docker/a\n");
   Write("sys/fs/cgroup/memory/memory.limit_in_bytes", "1000\n");
   EXPECT_EQ(Limit(), 1000);
+}
+
+TEST_F(CgroupLimitTest, UsageIsThatOfTheLimitingGroupWithoutItsPageCache) {
+  Write("proc/self/cgroup", "0::/pod/kiwi\n");
+  Write("sys/fs/cgroup/pod/kiwi/memory.stat", "anon 1\n");
+  Write("sys/fs/cgroup/pod/memory.max", "2000\n");
+  Write("sys/fs/cgroup/pod/memory.stat", "anon 100\nfile 900\nsock 20\nshmem 3\n");
+  EXPECT_EQ(Used(), 123);
+  Write("sys/fs/cgroup/pod/memory.stat", "shmem 1\ntotal_cache 900\ntotal_rss 40\ntotal_shmem 5\n");
+  EXPECT_EQ(Used(), 45);
 }
 
 }  // namespace

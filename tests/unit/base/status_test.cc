@@ -2,25 +2,17 @@
 
 #include <gtest/gtest.h>
 
+#include <cstdint>
+
 namespace kiwi {
 namespace {
 
-TEST(StatusCodeTest, WireCodesTravelUnchanged) {
-  for (int number = 0; number <= 16; ++number) {
+TEST(StatusCodeTest, OnlyKnownCodesAreAcceptedFromPeers) {
+  for (int number = 0; number <= UINT8_MAX; ++number) {
     const auto code = static_cast<StatusCode>(number);
-    EXPECT_EQ(ToWireCode(code), code);
-    EXPECT_EQ(FromWireCode(code), code);
+    const bool known = StatusCodeName(code) != "Unknown";
+    EXPECT_EQ(FromWireCode(code), known ? code : StatusCode::kSerialization) << number;
   }
-}
-
-TEST(StatusCodeTest, LocalCodesAreSentAsWireCodes) {
-  EXPECT_EQ(ToWireCode(StatusCode::kUnknownOutcome), StatusCode::kAborted);
-  EXPECT_EQ(ToWireCode(StatusCode::kFailedPrecondition), StatusCode::kAborted);
-  EXPECT_EQ(ToWireCode(StatusCode::kMismatch), StatusCode::kConfig);
-}
-
-TEST(StatusCodeTest, UnknownWireCodeBecomesSerialization) {
-  EXPECT_EQ(FromWireCode(static_cast<StatusCode>(17)), StatusCode::kSerialization);
 }
 
 }  // namespace

@@ -86,7 +86,7 @@ class FakeSession final : public SessionView {
   FakeSubscriptions& subscriptions() override { return subscribed; }
   replicas::ReplicaClient& replica() override { std::abort(); }
   pubsub::ClientTracking& tracking() override { std::abort(); }
-  std::vector<std::shared_ptr<peers::Call>>& peer_calls() override { std::abort(); }
+  std::vector<runtime::Future<Status>>& reply_holds() override { std::abort(); }
 
   ClientInfo info{.id = 7, .address = "10.0.0.7:7", .local_address = "10.0.0.1:6379"};
   ReplyMode reply_mode = ReplyMode::kOn;
@@ -111,7 +111,6 @@ class FakePubsub final : public PubsubView {
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const override {
     return Subscribers(kind, channel);
   }
-  uint64_t Barrier() override { return 0; }
   bool AnySubscribers() const override { return true; }
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override {
     if (kind == SubscriptionKind::kPattern) return {"a*"};

@@ -204,20 +204,23 @@ std::map<size_t, std::string> OptionsIn(const std::string& text) {
   return found;
 }
 
-TEST(Config, PrintedFileNamesEveryOptionWithItsDefault) {
+TEST(Config, PrintedFileNamesEveryPublicOptionWithItsDefault) {
   const std::map<size_t, std::string> found = OptionsIn(AllOptionsAsFile());
   for (size_t i = 0; i < Options().size(); ++i) {
-    if (Options()[i].Has(kNoEffect)) continue;
+    if (Options()[i].Has(kNoEffect) || Options()[i].Has(kTestOnly)) {
+      EXPECT_EQ(found.count(i), 0U) << Options()[i].shown_name() << " is listed";
+      continue;
+    }
     ASSERT_EQ(found.count(i), 1U) << Options()[i].shown_name() << " is missing";
     EXPECT_EQ(found.at(i), DefaultValues()[i].text) << Options()[i].shown_name();
   }
 }
 
-TEST(Config, PrintedFileBeginsWithAboutThirtyBasicOptions) {
+TEST(Config, PrintedFileBeginsWithTwentyBasicOptions) {
   const std::string text = AllOptionsAsFile();
   const auto basic = OptionsIn(text.substr(0, text.find("# Advanced options")));
   for (const auto& [option, value] : basic) EXPECT_TRUE(Options()[option].Has(kBasic));
-  EXPECT_THAT(basic.size(), ::testing::AllOf(::testing::Ge(25U), ::testing::Le(35U)));
+  EXPECT_EQ(basic.size(), 20U);
 }
 
 TEST(Config, ShippedFileHasDefaults) {
@@ -225,6 +228,7 @@ TEST(Config, ShippedFileHasDefaults) {
   const auto text = ReadConfigFile(path.string());
   ASSERT_TRUE(text.ok()) << text.status().message();
   for (const auto& [option, value] : OptionsIn(*text)) {
+    EXPECT_FALSE(Options()[option].Has(kTestOnly)) << Options()[option].shown_name();
     // The file enables the endpoint on loopback. By default it is off, so that several servers
     // without a file do not collide.
     if (option == IndexOf("metrics.port")) continue;

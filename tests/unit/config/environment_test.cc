@@ -104,7 +104,7 @@ TEST_F(Variables, MisspelledOneCausesWarning) {
 
 TEST_F(Variables, UnknownOneCausesWarning) {
   Export("KIWI_NOTHING_OF_THE_KIND", "hush");
-  Export("KIWI_RAFT_SNAPSHOT_ENTRIES", "1");
+  Export("KIWI_RAFT_CHECKPOINT_ENTRYS", "1");
   EXPECT_THAT(
       ReadEnvironment().warnings,
       ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),

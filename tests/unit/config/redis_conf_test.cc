@@ -76,8 +76,7 @@ TEST_F(RedisConf, RefusesUnsupportedDirectives) {
   EXPECT_THAT(WhyRefused("loadmodule a.so\n"), HasSubstr("cannot load modules"));
   EXPECT_THAT(WhyRefused("sentinel monitor a b 1 2\n"), HasSubstr("sentinel-port"));
   EXPECT_THAT(WhyRefused("slaveof a 1\n"), HasSubstr("kiwi-ctl import"));
-  for (const char* text : {"socket-mark-id 1", "import-mode yes", "rdma-port 1"})
-    EXPECT_THAT(WhyRefused(text), HasSubstr("; must be ")) << text;
+  EXPECT_THAT(WhyRefused("import-mode yes"), HasSubstr("; must be "));
 }
 
 TEST_F(RedisConf, OneWarningListsTheOptionsWithoutEffect) {

@@ -77,17 +77,15 @@ INSTANTIATE_TEST_SUITE_P(Servers, RedisOptions, ::testing::Values("redis", "valk
 
 TEST(RedisStockFile, Starts) { EXPECT_EQ(StartError(ReadList("redis.conf")), ""); }
 
+TEST(HarmlessRedisValue, Starts) {
+  for (const char* const line : {"syslog-enabled yes", "slave-read-only no", "slave-priority 0",
+                                 "oom-score-adj yes", "cluster-port 16379", "log-format json"})
+    EXPECT_EQ(StartError(line), "") << line;
+}
+
 TEST(UnsupportedRedisValue, ErrorNamesTheReplacement) {
-  const std::pair<std::string, std::string> cases[] = {
-      {"syslog-enabled yes", "logfile"},
-      {"slave-priority 0", "FAILOVER"},
-      {"cluster-replica-no-failover yes", "learner"},
-      {"cluster-allow-reads-when-down yes", "raft.read-consistency"},
-      {"replica-announce-ip 10.0.0.1", "cluster-announce-ip"},
-      {"cluster-port 16379", "raft.port"},
-      {"cluster-announce-bus-port 16379", "raft.announce-raft-port"},
-      {"log-format json", "log.format"},
-      {"bind-source-addr 10.0.0.1", "routing table"}};
+  const std::pair<std::string, std::string> cases[] = {{"import-mode yes", "kiwi-ctl import"},
+                                                       {"locale-collate de_DE", "byte by byte"}};
   for (const auto& [line, advice] : cases) EXPECT_THAT(StartError(line), HasSubstr(advice)) << line;
 }
 

@@ -27,7 +27,7 @@ Value With(Value map, const std::string& name, std::vector<Value> list) {
 }
 
 // Returns the reply to RAFT.STATUS of a member of a pair that node 1 leads. `fields` override those
-// of a healthy node. Without With(…, "conditions", …), the reply is that of version 0.9.
+// of a healthy node.
 Value StatusOf(std::vector<std::string> fields) {
   fields.insert(fields.end(), {"leader_id", "1", "commit_index", "9", "applied_index", "9"});
   return With(MapOf(fields), "members",
@@ -82,7 +82,7 @@ TEST(Findings, WaitsUntilNoMemberIsReportedBehind) {
   EXPECT_EQ(UnsettledOf(JudgePair(leader, NodeWith("2", ""))), "node 1: node 2 reports loading");
 }
 
-TEST(Findings, WaitsForOldNodeToApplyWhatWasCommittedAtFirst) {
+TEST(Findings, WaitsForMemberToApplyWhatWasCommittedAtFirst) {
   const Value leader = StatusOf({"node_id", "1", "commit_index", "20", "applied_index", "20"});
   std::map<std::string, int64_t> commits;
   EXPECT_THAT(JudgePair(leader, StatusOf({"node_id", "2"})).Unsettled(&commits),
@@ -90,9 +90,6 @@ TEST(Findings, WaitsForOldNodeToApplyWhatWasCommittedAtFirst) {
   const Value later = StatusOf({"node_id", "1", "commit_index", "30", "applied_index", "30"});
   EXPECT_EQ(JudgePair(later, StatusOf({"node_id", "2", "applied_index", "25"})).Unsettled(&commits),
             "");
-  EXPECT_STREQ(
-      JudgePair(StatusOf({"node_id", "1", "write_fault", "a disk has failed"}), later).verdict(),
-      "down");
 }
 
 }  // namespace

@@ -53,7 +53,8 @@ class HttpEndpointTest : public ::testing::Test {
         std::vector<HttpEndpoint::Route>{
             {"/metrics", [] { return HttpAnswer{.body = "kiwi_up 1\n"}; }},
             {"/health", [] { return HttpAnswer{.status = 503, .body = "no leader\n"}; }}},
-        &SystemClock());
+        &runtime_);
+    ASSERT_TRUE(runtime_.StartTimers().ok());
     const Status status = endpoint_->Start();
     ASSERT_TRUE(status.ok()) << status.ToString();
   }
@@ -66,6 +67,9 @@ class HttpEndpointTest : public ::testing::Test {
     return Ask("GET " + path + " HTTP/1.1\r\nHost: x\r\n" + headers + "\r\n");
   }
 
+  void TearDown() override { runtime_.Stop(runtime::Phase::kAfterClose); }
+
+  runtime::Runtime runtime_{&SystemClock()};
   std::unique_ptr<HttpEndpoint> endpoint_;
 };
 
@@ -115,8 +119,8 @@ TEST_F(HttpEndpointTest, UnauthorizedRequestsDoNotCountAgainstRateLimit) {
 }
 
 TEST_F(HttpEndpointTest, PublicAddressRequiresCredentials) {
-  const auto start = [](HttpOptions options) {
-    return HttpEndpoint(std::move(options), {}, &SystemClock()).Start();
+  const auto start = [this](HttpOptions options) {
+    return HttpEndpoint(std::move(options), {}, &runtime_).Start();
   };
   for (const char* bind : {"0.0.0.0", "192.0.2.1", "::"}) {
     const Status status = start({.bind = bind});

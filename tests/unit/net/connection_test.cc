@@ -62,6 +62,40 @@ TEST_F(ConnectionTest, EchoesLinesCutAnywhere) {
   EXPECT_TRUE(Eventually([&] { return loop_.connection_count() == 0; }));
 }
 
+TEST(HeldInputTest, OnlySmallRequestsAreReadAtTheLimit) {
+  LineEcho echo;
+  LineEcho large_echo;
+  Loop loop({.held_input_bytes_max = 4000});
+  ASSERT_TRUE(loop.Start().ok());
+  std::vector<Connection*> connections;
+  const auto connect = [&](LineEcho& handler, size_t held) {
+    auto [client, fd] = MakePair();
+    OnLoop(loop, [&] {
+      connections.push_back(AdoptDescriptor(loop, fd));
+      connections.back()->SetHandler(&handler);
+      connections.back()->HoldInput(held);
+    });
+    return std::move(client);
+  };
+  const std::string line = std::string(2000, 'x') + "\n";
+  Client large = connect(large_echo, 0);
+  Client small = connect(echo, 1 << 20);
+  ASSERT_TRUE(large.Send(line));
+  EXPECT_EQ(large.Receive(line.size()), line) << "one connection cannot reach the limit";
+
+  std::vector<Client> holders;
+  while (holders.size() < 3) holders.push_back(connect(echo, 1000));
+  const int inputs = large_echo.inputs;
+  ASSERT_TRUE(large.Send(line));
+  for (int i = 0; i < 3; ++i) {
+    ASSERT_TRUE(small.Send("ping\n"));
+    EXPECT_EQ(small.Receive(5), "ping\n");
+  }
+  EXPECT_EQ(large_echo.inputs, inputs);
+  holders.back().Close();
+  EXPECT_EQ(large.Receive(line.size()), line);
+}
+
 TEST_F(ConnectionTest, ReceivesLargeLineWithAnyHint) {
   class Hinting final : public LineEcho {
    public:

@@ -133,7 +133,7 @@ TEST_F(ApplierTest, PoisonSkipEntryNamesItsRecordAndIsKnownCommand) {
       raft::ReadPoisonSkip(
           {.term = 1, .index = 400, .data = raft::MakePoisonSkip(position, /*drops_later=*/true)}),
       (raft::PoisonSkip{.position = position, .drop_end = 400}));
-  EXPECT_FALSE(raft::ReadPoisonSkip(EntryWith(1, Command(0, {"set", "_void", "300:2"}))));
+  EXPECT_FALSE(raft::ReadPoisonSkip(EntryWith(1, Command(0, {"set", "_skip-poison", "300:2"}))));
   EXPECT_TRUE(commands::CommandTable::Get().FindByName(applier_.Summarize(entry, 0).command));
 }
 

@@ -24,6 +24,17 @@ BreakerSettings Settings() {
   return settings;
 }
 
+TEST(BreakerLimits, QueueDeadlineIsHalfOfTimeoutUnlessSet) {
+  BreakerSettings settings = Settings();
+  Breaker breaker(settings);
+  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kLow), 50 * kNsPerMs);
+  settings.timeout_ms = {0, 400, 600, 100};
+  settings.queue_deadline_ms = {0, 0, 0, 70};
+  breaker.SetSettings(settings, 0);
+  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kNormal), 300 * kNsPerMs);
+  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kLow), 70 * kNsPerMs);
+}
+
 class BreakerWatchTest : public ::testing::Test {
  protected:
   void Begin(WatchedBatch& batch, Priority level, int64_t at_ms) {

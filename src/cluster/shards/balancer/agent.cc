@@ -5,7 +5,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/fields.h"
 #include "base/log.h"
 #include "base/metrics/histogram.h"
 #include "cluster/shards/core/check_in.h"
@@ -137,22 +136,20 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
     : local_(local),
       parts_(std::move(collaborators)),
       meter_(local, parts_.membership, parts_.measure_machine) {
-  local_.bus->HandleOnLeader(Method::kBalancerAction,
-                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerAction, this)));
-  local_.bus->HandleOnLeader(Method::kSlotSizes,
-                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerSizes, this)));
-  local_.bus->Handle(Method::kSpareState,
-                     thread_.Handler(std::bind_front(&BalancerAgent::AnswerSpare, this)));
-  local_.bus->Handle(Method::kScore, [this](const std::string& request, const Bus::Reply& reply) {
-    NoteScore(request);
-    reply(std::string());
-  });
+  const auto measure = [this] {
+    meter_.Refresh();
+    return meter_.ReadSizes();
+  };
+  local_.bus->Serve(kSlotSizes, measure, &thread_);
+  local_.bus->Serve(kCarryOut, std::bind_front(&BalancerAgent::CarryOut, this), &thread_);
+  local_.bus->Serve(kSpareState, std::bind_front(&BalancerAgent::DescribeSpare, this), &thread_);
+  local_.bus->Serve(kTellScore, std::bind_front(&BalancerAgent::NoteScore, this));
 }
 
 Status BalancerAgent::Start() {
   if (local_.store->state()->sharded())
     meter_.Refresh();  // Measure now, so that the first report already names the host.
-  return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
+  return thread_.Start(kMeasurePeriodMs * 1ms, [this] {
     if (local_.store->state()->sharded()) meter_.Refresh();
   });
 }
@@ -164,38 +161,25 @@ int BalancerAgent::score() const {
   return now_ns < told_until_ns_ ? std::min(alone, told_score_) : alone;
 }
 
-void BalancerAgent::NoteScore(const std::string& request) {
+void BalancerAgent::NoteScore(int score) {
   const int64_t now_ns = local_.clock->MonotonicNs();
   MutexLock lock(mu_);
-  told_score_ = std::clamp(Decode<int>(request).value_or(100), 0, 100);
+  told_score_ = std::clamp(score, 0, 100);
   told_until_ns_ = now_ns + kScoreHoldsNs;
 }
 
-Result<std::string> BalancerAgent::AnswerSizes(const std::string& /*request*/) {
-  meter_.Refresh();
-  return Encode(meter_.ReadSizes());
-}
-
-Result<std::string> BalancerAgent::AnswerSpare(const std::string& /*request*/) {
+SpareState BalancerAgent::DescribeSpare() {
   const std::string refusal = WhyNoSpare(parts_.view());
-  if (!refusal.empty()) return Encode(SpareState{.refusal = refusal});
+  if (!refusal.empty()) return {.refusal = refusal};
   meter_.Refresh();
   SpareState state = {.vitals = vitals()};
   state.vitals.fault.clear();  // The fault only says that the node is uninitialized.
-  return Encode(state);
-}
-
-Result<std::string> BalancerAgent::AnswerAction(const std::string& request) {
-  const std::optional<Action> action = Decode<Action>(request);
-  if (!action) return Status(StatusCode::kInvalidArgument, "this build does not know the action");
-  KIWI_LOG(kInfo, "carrying out an action of the balancer action={} description=\"{}\"",
-           action->name(), action->description);
-  KIWI_RETURN_IF_ERROR(local_.CheckServes());
-  KIWI_RETURN_IF_ERROR(CarryOut(*action));
-  return std::string();
+  return state;
 }
 
 Status BalancerAgent::CarryOut(const Action& action) {
+  KIWI_LOG(kInfo, "carrying out an action of the balancer action={} description=\"{}\"",
+           action.name(), action.description);
   if (action.kind == ActionKind::kMigrate) {
     if (local_.store->state()->migrating())
       return {StatusCode::kBusy, "the shard migrates already"};

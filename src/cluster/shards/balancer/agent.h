@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/membership/membership_admin.h"
 #include "cluster/shards/core/report.h"
@@ -21,6 +22,16 @@
 #include "cluster/shards/plan/snapshot.h"
 
 namespace kiwi::shards {
+
+// The methods by which the balancer reaches the agents.
+inline constexpr rpc::Method<Action> kCarryOut{"balancer.action", 30s,
+                                               rpc::kLeaderOnly | rpc::kNeedsCheckIn};
+inline constexpr rpc::Method<rpc::Nothing, SlotSizes> kSlotSizes{"balancer.slot-sizes", 2s,
+                                                                 rpc::kLeaderOnly};
+inline constexpr rpc::Method<rpc::Nothing, SpareState> kSpareState{"balancer.spare-state", 2s,
+                                                                   rpc::kAnyCaller};
+// Tells a node its health score.
+inline constexpr rpc::Method<int> kTellScore{"balancer.score", 2s};
 
 // Converts the leader's view of a follower into the FollowerVitals for the leader's report.
 FollowerVitals VitalsOfFollower(const membership::MemberReport& member);
@@ -78,7 +89,6 @@ class BalancerAgent {
   BalancerAgent(const LocalShard& local, Collaborators collaborators);
 
   Status Start();
-  void Stop() { thread_.Stop(); }
 
   // vitals() and score() never wait.
   Vitals vitals() const { return meter_.Read(); }
@@ -87,10 +97,8 @@ class BalancerAgent {
   int score() const KIWI_EXCLUDES(mu_);
 
  private:
-  Result<std::string> AnswerAction(const std::string& request);
-  Result<std::string> AnswerSizes(const std::string& request);
-  Result<std::string> AnswerSpare(const std::string& request);
-  void NoteScore(const std::string& request) KIWI_EXCLUDES(mu_);
+  SpareState DescribeSpare();
+  void NoteScore(int score) KIWI_EXCLUDES(mu_);
   Status CarryOut(const Action& action);
 
   const LocalShard local_;
@@ -101,7 +109,7 @@ class BalancerAgent {
   // expires. The balancer resends the score every second as long as the score is below 100.
   int told_score_ KIWI_GUARDED_BY(mu_) = 100;
   int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-vitals", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 }  // namespace kiwi::shards

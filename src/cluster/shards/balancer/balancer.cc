@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/fields.h"
 #include "base/log.h"
 #include "base/status.h"
+#include "cluster/shards/balancer/agent.h"
 #include "cluster/shards/core/directory_change.h"
 #include "raft/node/node.h"
 
@@ -17,10 +17,10 @@ namespace {
 
 constexpr int64_t kBalancerTickMs = 250;
 constexpr int64_t kRoundMs = 1000;  // Planning interval, unless Policy::rest_ms is shorter.
-constexpr int64_t kQuestionMs = 2000;
-constexpr int64_t kOperatorMs = 10'000;
-constexpr int64_t kActionMs = 30'000;
 constexpr int64_t kSizesHoldMs = 10'000;
+
+constexpr rpc::Method<BalancerQuestion, BalancerAnswer> kAskBalancer{"balancer.ask", 10s,
+                                                                     rpc::kLeaderOnly};
 
 PlanStep StepOf(const Action& action) {
   PlanStep step{.action = std::string(action.name()), .description = action.description};
@@ -45,8 +45,7 @@ std::optional<DirectoryChange> DirectoryChangeOf(const Action& action) {
   }
 }
 
-SpareState SpareStateOf(const Result<std::string>& reply) {
-  Result<SpareState> state = DecodeMessage<SpareState>(reply);
+SpareState SpareStateOf(Result<SpareState> state) {
   if (state.ok()) return *std::move(state);
   return {.refusal = "it cannot be asked: " + std::string(state.status().message())};
 }
@@ -55,12 +54,11 @@ SpareState SpareStateOf(const Result<std::string>& reply) {
 
 Balancer::Balancer(const LocalShard& local, Sources sources)
     : local_(local), sources_(std::move(sources)) {
-  local_.bus->HandleOnLeader(Method::kBalancerRequest,
-                             thread_.Handler(std::bind_front(&Balancer::Answer, this)));
+  local_.bus->Serve(kAskBalancer, std::bind_front(&Balancer::Answer, this), &thread_);
 }
 
 Status Balancer::Start() {
-  return thread_.Start("kiwi-balancer", kBalancerTickMs, [this] { Tick(); });
+  return thread_.Start(kBalancerTickMs * 1ms, [this] { Tick(); });
 }
 
 std::vector<ActionCount> Balancer::action_counts() const {
@@ -108,8 +106,9 @@ Snapshot Balancer::TakeSnapshot() const {
           .spares = tenure_.spares};
 }
 
-Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> task) {
-  return [this, term = tenure_.term, task = std::move(task)](Result<std::string> reply) {
+template <typename Reply>
+rpc::Done<Reply> Balancer::InTenure(rpc::Done<Reply> task) {
+  return [this, term = tenure_.term, task = std::move(task)](Result<Reply> reply) {
     thread_.Post([this, term, task, reply = std::move(reply)] {
       if (term == tenure_.term) task(reply);
     });
@@ -125,16 +124,15 @@ void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& sh
     return std::ranges::count(spares, known.first, &Spare::address) == 0;
   });
   for (const Spare& spare : spares) {
-    local_.bus->Call(spare.address, Method::kSpareState, {}, kQuestionMs,
-                     InTenure([this, address = spare.address](const Result<std::string>& reply) {
+    local_.bus->Call({spare.address}, kSpareState, {},
+                     InTenure<SpareState>([this, address = spare.address](const auto& reply) {
                        tenure_.spares[address] = SpareStateOf(reply);
                      }));
   }
   for (const ShardSurvey& shard : shards) {
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.reports() || node.health.score == 100) continue;
-      local_.bus->Call(node.info->address, Method::kScore, Encode(node.health.score), kQuestionMs,
-                       [](const Result<std::string>&) {});
+      (void)local_.bus->Call({node.info->address}, kTellScore, node.health.score);
     }
   }
 }
@@ -182,8 +180,7 @@ Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& sh
 }
 
 Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
-  Result<SlotSizes> sizes = DecodeMessage<SlotSizes>(
-      local_.waiter->CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
+  Result<SlotSizes> sizes = local_.CallLeader(shard, kSlotSizes);
   if (!sizes.ok()) {
     return {StatusCode::kBusy, fmt::format("cannot get the sizes of the slots of shard {}: {}",
                                            shard, sizes.status().message())};
@@ -202,10 +199,9 @@ void Balancer::Begin(const Action& action) {
            action.description);
   if (local_.store->state()->directory.Find(action.shard) == nullptr) return Finish(action, {});
   tenure_.acting = true;
-  local_.router->CallLeader(action.shard, Method::kBalancerAction, Encode(action), kActionMs,
-                            InTenure([this, action](const Result<std::string>& reply) {
-                              Finish(action, reply.status());
-                            }));
+  local_.router->Call(action.shard, kCarryOut, action,
+                      InTenure<rpc::Nothing>(
+                          [this, action](const auto& reply) { Finish(action, reply.status()); }));
 }
 
 void Balancer::Finish(const Action& action, Status status) {
@@ -232,31 +228,29 @@ void Balancer::Count(const Action& action, const Status& status) {
 Result<BalancerAnswer> Balancer::Ask(BalancerQuestion question) {
   if (!local_.store->state()->sharded())
     return Status(StatusCode::kInvalidArgument, "this cluster has no shards");
-  const Result<std::string> reply = local_.waiter->CallLeader(kFirstShard, Method::kBalancerRequest,
-                                                              Encode(question), kOperatorMs);
+  Result<BalancerAnswer> reply = local_.CallLeader(kFirstShard, kAskBalancer, question);
   const StatusCode code = reply.status().code();
   if (code != StatusCode::kNotLeader && code != StatusCode::kNetwork &&
-      code != StatusCode::kUnavailable) {
-    return DecodeMessage<BalancerAnswer>(reply);
+      code != StatusCode::kUnknownOutcome && code != StatusCode::kUnavailable) {
+    return reply;
   }
   return Status(StatusCode::kBusy, "the first shard's leader has not answered: " +
                                        std::string(reply.status().message()));
 }
 
-Result<std::string> Balancer::Answer(const std::string& bytes) {
+Result<BalancerAnswer> Balancer::Answer(BalancerQuestion question) {
   if (!Leads()) return Status(StatusCode::kBusy, "the first shard is changing its leader");
-  KIWI_ASSIGN_OR_RETURN(const auto question, DecodeMessage<BalancerQuestion>(bytes));
   switch (question) {
     case BalancerQuestion::kHealth:
-      return Encode(BalancerAnswer{.nodes = ListHealth()});
+      return BalancerAnswer{.nodes = ListHealth()};
     case BalancerQuestion::kPlan:
-      return Encode(BalancerAnswer{.steps = Plan()});
+      return BalancerAnswer{.steps = Plan()};
     case BalancerQuestion::kMigrations: {
       KIWI_ASSIGN_OR_RETURN(auto steps, PlanMigrations());
-      return Encode(BalancerAnswer{.steps = std::move(steps)});
+      return BalancerAnswer{.steps = std::move(steps)};
     }
     case BalancerQuestion::kSpares:
-      return Encode(BalancerAnswer{.spares = ListSpares()});
+      return BalancerAnswer{.spares = ListSpares()};
   }
   return Status(StatusCode::kInvalidArgument, "the first shard's leader does not know the request");
 }
@@ -339,16 +333,14 @@ std::vector<NodeHealth> HealthCache::Read() {
 }
 
 void HealthCache::Ask() {
-  auto on_reply = [this](const Result<std::string>& reply) {
-    auto answer = DecodeMessage<BalancerAnswer>(reply);
+  auto on_reply = [this](Result<BalancerAnswer> answer) {
     if (!answer.ok()) return;
     MutexLock lock(mu_);
     nodes_ = std::move(answer->nodes);
     valid_until_ns_ = local_.clock->MonotonicNs() + kHealthValidNs;
   };
-  local_.router->CallLeader(kFirstShard, Method::kBalancerRequest,
-                            Encode(BalancerQuestion::kHealth), kHealthQuestionMs,
-                            std::move(on_reply));
+  local_.router->Call(kFirstShard, kAskBalancer.Within(kHealthQuestionMs * 1ms),
+                      BalancerQuestion::kHealth, std::move(on_reply));
 }
 
 }  // namespace kiwi::shards

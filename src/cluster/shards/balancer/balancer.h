@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/core/state.h"
@@ -93,7 +94,6 @@ class Balancer {
   Balancer(const LocalShard& local, Sources sources);
 
   Status Start();
-  void Stop() { thread_.Stop(); }
 
   // Returns how many actions of each kind have ended while this node led the first shard. Never
   // waits.
@@ -136,9 +136,10 @@ class Balancer {
   void Count(const Action& action, const Status& status);
   // Returns a callback that runs `task` on the balancer's thread, unless this node's term as leader
   // has ended by then.
-  Bus::Reply InTenure(std::function<void(const Result<std::string>&)> task);
+  template <typename Reply>
+  rpc::Done<Reply> InTenure(rpc::Done<Reply> task);
 
-  Result<std::string> Answer(const std::string& bytes);
+  Result<BalancerAnswer> Answer(BalancerQuestion question);
   std::vector<NodeHealth> ListHealth() const;
   std::vector<PlanStep> Plan();
   Result<std::vector<PlanStep>> PlanMigrations();
@@ -148,7 +149,7 @@ class Balancer {
   const Sources sources_;
   Tenure tenure_;  // Balancer's thread only.
   std::array<Counts, std::size(kActionNames)> counts_;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-balancer", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 // Caches the health scores of all nodes, so that the status page need not wait for shard 1.

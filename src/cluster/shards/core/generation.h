@@ -13,7 +13,7 @@
 //
 // A recovery keeps the newest version of the ACL users, functions and settings, so that old
 // passwords never come back. `kiwi-ctl recover` reads that version from the intact node with the
-// highest ShardView::users_version (identity::ReadShared), and the bootstrap record's commands
+// highest ShardView::users_version (kReadShared), and the bootstrap record's commands
 // install it unless the recovered data has a newer one. Only shard 1 accepts further ACL user
 // changes, and it passes them on to the other shards.
 #pragma once
@@ -24,6 +24,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/rpc/rpc.h"
 #include "base/status.h"
 #include "cluster/shards/core/state.h"
 #include "raft/core/types.h"
@@ -35,10 +36,13 @@ namespace kiwi::shards {
 struct SharedCopy {
   uint64_t version = 0;
   std::string state = {};
-  bool has_indexes = false;  // True if the state defines a search index.
 
-  static auto Fields(auto& c) { return std::tie(c.version, c.state, c.has_indexes); }
+  static auto Fields(auto& c) { return std::tie(c.version, c.state); }
 };
+
+// Returns the ACL users, functions and settings that a node has applied. It is a method of the
+// identity service (raft/identity/protocol.h).
+inline constexpr rpc::Method<rpc::Nothing, SharedCopy> kReadShared{"identity.read-shared", 30s};
 
 struct GenerationStart {
   ShardId id = kNoShard;

@@ -14,6 +14,16 @@
 #include "raft/node/node.h"
 
 namespace kiwi::shards {
+
+// A witness's reply to a check-in.
+struct Testimony {
+  identity::Condition verdict;
+  // Set only by shard 1, when the confirmed shard's ACL users, functions or settings are outdated.
+  SharedCopy users;
+
+  static auto Fields(auto& t) { return std::tie(t.verdict, t.users); }
+};
+
 namespace {
 
 using identity::Condition;
@@ -24,27 +34,19 @@ constexpr int64_t kCheckInPeriodMs = 1000;
 // With many shards, the check-in period is this value times the number of shards, so that the load
 // on shard 1 stays constant.
 constexpr int64_t kCheckInPeriodMsPerShard = 100;
-constexpr int64_t kCheckInTimeoutMs = 10'000;
 // After startup, a node waits this long for a call from another shard before it assumes that no
 // other shard exists.
 constexpr int64_t kListenForShardsMs = 2 * kCheckInPeriodMs;
 
-// The reply to Method::kCheckIn.
-struct Testimony {
-  Condition verdict;
-  // Set only by shard 1, when the confirmed shard's ACL users, functions or settings are outdated.
-  SharedCopy users;
-
-  static auto Fields(auto& t) { return std::tie(t.verdict, t.users); }
-};
-
-// The reply to Method::kVouch.
 struct Voucher {
   uint64_t term = 0;
   Condition condition;
 
   static auto Fields(auto& v) { return std::tie(v.term, v.condition); }
 };
+
+constexpr rpc::Method<Standing, Testimony> kCheckIn{"directory.check-in", 10s, rpc::kLeaderOnly};
+constexpr rpc::Method<rpc::Nothing, Voucher> kVouch{"directory.vouch", 1s, rpc::kOwnShardOnly};
 
 Status CheckBootstrap(bool bootstrap, bool has_witness) {
   if (!bootstrap || !has_witness) return {};
@@ -66,11 +68,9 @@ CheckInService::CheckInService(const LocalShard& local, Host host)
     presenter_.Wake();
     witness_.Wake();
   });
-  local_.bus->HandleOnLeader(Method::kCheckIn,
-                             witness_.Handler(std::bind_front(&CheckInService::Testify, this)));
-  local_.bus->Handle(Method::kVouch, [this](const std::string&, const Bus::Reply& reply) {
-    reply(Encode(Voucher{local_.self->leadership().term, condition()}));
-  });
+  local_.bus->Serve(kCheckIn, std::bind_front(&CheckInService::Testify, this), &witness_);
+  local_.bus->Serve(kVouch,
+                    [this] { return Voucher{local_.self->leadership().term, condition()}; });
 }
 
 // A node serves at once if it is uninitialized, or if it has applied its whole log and the
@@ -83,13 +83,8 @@ Status CheckInService::Start(bool bootstrap) {
   const bool uninitialized = local_.self->group().cluster_id == 0;
   if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || uninitialized)) Settle({});
   host_.on_condition(condition());
-  KIWI_RETURN_IF_ERROR(witness_.Start("kiwi-witness", kCheckInTickMs, [this] { Watch(); }));
-  return presenter_.Start("kiwi-check-in", kCheckInTickMs, [this] { CheckInIfDue(); });
-}
-
-void CheckInService::Stop() {
-  presenter_.Stop();
-  witness_.Stop();
+  KIWI_RETURN_IF_ERROR(witness_.Start(kCheckInTickMs * 1ms, [this] { Watch(); }));
+  return presenter_.Start(kCheckInTickMs * 1ms, [this] { CheckInIfDue(); });
 }
 
 ShardView CheckInService::View() const {
@@ -152,7 +147,7 @@ ShardInfo CheckInService::OwnEntry() const {
 }
 
 Result<Standing> CheckInService::Present() {
-  KIWI_RETURN_IF_ERROR(local_.waiter->AwaitApplied());
+  KIWI_RETURN_IF_ERROR(local_.AwaitApplied());
   if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "its leader has changed");
   return Standing{local_.self->group().cluster_id,
                   OwnEntry(),
@@ -192,7 +187,7 @@ Status CheckInService::CheckIn() {
   if (own.shard.id == kFirstShard && local_.serves())
     KIWI_RETURN_IF_ERROR(local_.LogIfNew(UpdateShard{own.shard}).status());
   if (witness == kNoShard) return {};
-  Status status = Ask(own, witness, kCheckInTimeoutMs);
+  Status status = Ask(own, witness, kCheckIn.timeout / 1ms);
   if (status.ok()) return status;
   Settle(
       {State::kWaiting,
@@ -212,8 +207,7 @@ Status CheckInService::CheckIn() {
 
 Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_ms) {
   KIWI_ASSIGN_OR_RETURN(const Testimony testimony,
-                        DecodeMessage<Testimony>(local_.waiter->CallLeader(
-                            other, Method::kCheckIn, Encode(own), timeout_ms)));
+                        local_.CallLeader(other, kCheckIn.Within(timeout_ms * 1ms), own));
   if (testimony.verdict.state < State::kNeedsRecovery && !own.HasWitness(other)) return {};
   if (testimony.verdict.state == State::kNeedsRecovery) {
     // Ignore kNeedsRecovery if this shard has changed since `own` was taken: the other shard may
@@ -226,7 +220,7 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
   if (testimony.verdict.state == State::kServing && own.state.unsettled)
     return local_.LogIfNew(SettleSlots{}).status();
   if (testimony.users.version > local_.store->users_version())
-    KIWI_RETURN_IF_ERROR(local_.waiter->Log(
+    KIWI_RETURN_IF_ERROR(local_.Log(
         commands::MakeSharedCopyCommand(testimony.users.version, testimony.users.state)));
   Settle(testimony.verdict);
   return {};
@@ -260,21 +254,21 @@ void CheckInService::AskGroup() {
   asked_group_ms_ = local_.NowMs();
   const raft::NodeStatus status = local_.node->GetStatus();
   const bool unsharded = waits && !HasWitness() && status.leader != raft::kNoNode &&
-                         local_.waiter->AwaitApplied().ok() && !HasWitness();
+                         local_.AwaitApplied().ok() && !HasWitness();
   const auto ask = [&](raft::NodeId id) {
     const raft::Member* const member = status.membership.Find(id);
     if (member == nullptr || id == status.id) return;
-    local_.bus->Call(identity::AddressOf(*member), Method::kVouch, {}, kCheckInPeriodMs,
-                     [this, unsharded, term = status.term,
-                      from_leader = id == status.leader](const Result<std::string>& reply) {
-                       if (unsharded && from_leader && reply.status().code() == StatusCode::kConfig)
-                         return Settle({});
-                       const Result<Voucher> voucher = DecodeMessage<Voucher>(reply);
-                       if (voucher.ok() && voucher->term == term &&
-                           (from_leader || voucher->condition.state == State::kServing)) {
-                         Settle(voucher->condition, from_leader);
-                       }
-                     });
+    local_.bus->Call(
+        {identity::AddressOf(*member)}, kVouch, {},
+        [this, unsharded, term = status.term,
+         from_leader = id == status.leader](const Result<Voucher>& voucher) {
+          if (unsharded && from_leader && voucher.status().code() == StatusCode::kConfig)
+            return Settle({});
+          if (voucher.ok() && voucher->term == term &&
+              (from_leader || voucher->condition.state == State::kServing)) {
+            Settle(voucher->condition, from_leader);
+          }
+        });
   };
   ask(status.leader);
   for (const auto& peer : status.peers) {
@@ -284,8 +278,7 @@ void CheckInService::AskGroup() {
 
 // --- The witness ---
 
-Result<std::string> CheckInService::Testify(const std::string& request) {
-  KIWI_ASSIGN_OR_RETURN(const Standing subject, DecodeMessage<Standing>(request));
+Result<Testimony> CheckInService::Testify(const Standing& subject) {
   KIWI_ASSIGN_OR_RETURN(const Standing own, Present());
   if (const Condition verdict = Judge(own, subject); verdict.state >= State::kNeedsRecovery)
     Settle(verdict);
@@ -305,7 +298,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
       JudgeCopies(subject, located, identity::Survey(*local_.nodes, places));
   Testimony testimony = {std::ranges::max(of_copies, Judge(subject, own), {}, &Condition::state)};
   if (testimony.verdict.state != State::kServing || !subject.HasWitness(own.shard.id))
-    return Encode(testimony);
+    return testimony;
 
   KIWI_ASSIGN_OR_RETURN(const bool logged, local_.LogIfNew(UpdateShard{subject.shard}));
   // Merge the subject's slot map: a recovery may have given the subject slots through a migration
@@ -318,7 +311,7 @@ Result<std::string> CheckInService::Testify(const std::string& request) {
     if (testimony.users.version == 0) return Status(StatusCode::kBusy, "it has no users yet");
   }
   if (logged || merged || testimony.users.version != 0) KIWI_RETURN_IF_ERROR(local_.SyncChanges());
-  return Encode(testimony);
+  return testimony;
 }
 
 }  // namespace kiwi::shards

@@ -8,12 +8,15 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/node/local_shard.h"
 #include "raft/identity/view.h"
 
 namespace kiwi::shards {
+
+struct Testimony;
 
 // Thread-safe.
 class CheckInService {
@@ -34,7 +37,6 @@ class CheckInService {
   // Call before serving clients. Returns kConfig if raft.bootstrap is on in a cluster with several
   // shards.
   Status Start(bool bootstrap);
-  void Stop();
 
   // Returns this node's shard state and the result of its check-in. Never waits.
   ShardView View() const KIWI_EXCLUDES(mu_);
@@ -64,7 +66,7 @@ class CheckInService {
   // presenter_ thread, because the two could deadlock.
   void Watch();
   void AskGroup();
-  Result<std::string> Testify(const std::string& request);
+  Result<Testimony> Testify(const Standing& subject);
 
   const LocalShard local_;
   const Host host_;
@@ -80,8 +82,8 @@ class CheckInService {
   int64_t asked_group_ms_ = 0;
   mutable Mutex mu_;
   identity::Condition condition_ KIWI_GUARDED_BY(mu_);
-  ServiceThread presenter_;
-  ServiceThread witness_;
+  runtime::Service presenter_{"kiwi-check-in", local_.runtime(), runtime::Phase::kBeforeDrain};
+  runtime::Service witness_{"kiwi-witness", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 }  // namespace kiwi::shards

@@ -30,7 +30,10 @@ namespace kiwi::shards {
 namespace {
 
 constexpr int64_t kReporterTickMs = 100;  // A new leader is noticed within this time.
-constexpr int64_t kReportTimeoutMs = kReportPeriodMs;
+constexpr rpc::Method<Report, ReportReply> kReport{"directory.report", kReportPeriodMs * 1ms,
+                                                   rpc::kLeaderOnly};
+// A new leader sends its report to all nodes of the other shards.
+constexpr rpc::Method<Report> kAnnounce{"directory.announce", kReportPeriodMs * 1ms};
 
 }  // namespace
 
@@ -38,17 +41,12 @@ Reporter::Reporter(const LocalShard& local, const membership::Roster* roster,
                    std::function<void()> on_changes)
     : local_(local), roster_(*roster), on_changes_(std::move(on_changes)) {
   local_.store->Subscribe([this] { thread_.Wake(); });
-  local_.bus->HandleOnLeader(
-      Method::kReport,
-      [this](const std::string& request, const Bus::Reply& reply) { reply(OnReport(request)); });
-  local_.bus->Handle(Method::kAnnounce,
-                     [this](const std::string& request, const Bus::Reply& reply) {
-                       reply(OnAnnouncement(request));
-                     });
+  local_.bus->Serve(kReport, std::bind_front(&Reporter::OnReport, this));
+  local_.bus->Serve(kAnnounce, std::bind_front(&Reporter::OnAnnouncement, this));
 }
 
 Status Reporter::Start() {
-  return thread_.Start("kiwi-report", kReporterTickMs, [this] { Tick(); });
+  return thread_.Start(kReporterTickMs * 1ms, [this] { Tick(); });
 }
 
 std::vector<ShardSummary> Reporter::Summaries(const Directory& directory) const {
@@ -105,7 +103,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
     // Other shards act on the directory that a leader reports, so report it only once a majority
     // has synced it and a power failure can no longer undo it.
     if ((synced_ != nullptr && synced_->directory == state->directory) ||
-        local_.waiter->AwaitSynced(kReportTimeoutMs).ok()) {
+        local_.AwaitSynced(kReportPeriodMs).ok()) {
       synced_ = state;
     }
     if (synced_ == nullptr) return;
@@ -152,61 +150,55 @@ void Reporter::UpdateRouter(const Directory& directory) {
 }
 
 void Reporter::Announce(const Report& report, const Directory& directory) {
-  const std::string request = Encode(report);
   for (const ShardInfo& shard : directory.shards) {
     if (shard.id == report.shard) continue;
-    for (const NodeInfo& node : shard.nodes) {
-      local_.bus->Call(node.address, Method::kAnnounce, request, kReportTimeoutMs,
-                       [](const Result<std::string>&) {});
-    }
+    for (const NodeInfo& node : shard.nodes)
+      (void)local_.bus->Call({node.address}, kAnnounce, report);
   }
 }
 
 void Reporter::Send(const ReportExchange::Outgoing& outgoing) {
-  auto on_reply = [this, to = outgoing.to](const Result<std::string>& bytes) {
-    std::optional<ReportReply> reply = bytes.ok() ? Decode<ReportReply>(*bytes) : std::nullopt;
+  const auto on_reply = [this, to = outgoing.to](Result<ReportReply> reply) {
     MutexLock lock(mu_);
     if (reply && to == kFirstShard) first_shard_heard_ms_ = local_.NowMs();
-    exchange_.OnReply(to, std::move(reply), local_.NowMs());
+    exchange_.OnReply(to, reply ? std::optional(*std::move(reply)) : std::nullopt, local_.NowMs());
     thread_.Wake();
   };
-  local_.router->CallLeader(outgoing.to, Method::kReport, Encode(outgoing.report), kReportTimeoutMs,
-                            std::move(on_reply));
+  local_.router->Call(outgoing.to, kReport, outgoing.report, on_reply);
 }
 
-Result<std::string> Reporter::OnReport(const std::string& request) {
-  KIWI_ASSIGN_OR_RETURN(Report report, DecodeMessage<Report>(request));
+Result<ReportReply> Reporter::OnReport(Report report) {
   MutexLock lock(mu_);
-  const std::optional<ReportReply> reply = exchange_.OnReport(std::move(report), local_.NowMs());
+  std::optional<ReportReply> reply = exchange_.OnReport(std::move(report), local_.NowMs());
   if (!reply || exchange_.has_changes()) thread_.Wake();
   if (!reply) return Status(StatusCode::kBusy, "this node has only just been elected");
-  return Encode(*reply);
+  return *std::move(reply);
 }
 
-Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
-  KIWI_ASSIGN_OR_RETURN(const Report report, DecodeMessage<Report>(request));
+void Reporter::OnAnnouncement(const Report& report) {
   MutexLock lock(mu_);
   exchange_.OnAnnouncement(report, local_.NowMs());
   thread_.Wake();
-  return std::string();
 }
 
 // --- DirectoryService ---
 
 namespace {
 
-constexpr int64_t kAdminTimeoutMs = 20'000;
 // The period can be long, because the reporter wakes the thread whenever there are changes.
 constexpr int64_t kDirectoryTickMs = 60'000;
-constexpr int64_t kForgetTimeoutMs = 5000;
 
-// The request of Method::kAdminister. The reply is a ShardId.
 struct AdminRequest {
   Actor actor;
   ShardOrder order;
 
   static auto Fields(auto& r) { return std::tie(r.actor, r.order); }
 };
+
+constexpr rpc::Method<AdminRequest, ShardId> kAdminister{"directory.administer", 20s,
+                                                         rpc::kLeaderOnly | rpc::kNeedsCheckIn};
+constexpr rpc::Method<ForgetShard> kForget{"directory.forget", 5s,
+                                           rpc::kLeaderOnly | rpc::kNeedsCheckIn};
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
@@ -263,19 +255,14 @@ Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed>
 
 DirectoryService::DirectoryService(const LocalShard& local, const membership::Roster* roster)
     : local_(local), reporter_(local, roster, [this] { thread_.Wake(); }) {
-  local_.bus->HandleOnLeader(Method::kForget,
-                             thread_.Handler(std::bind_front(&DirectoryService::Forget, this)));
-  local_.bus->HandleOnLeader(Method::kAdminister,
-                             thread_.Handler(std::bind_front(&DirectoryService::Administer, this)));
+  const auto forget = [this](const ForgetShard& change) { return local_.LogDurably(change); };
+  local_.bus->Serve(kForget, forget, &thread_);
+  const auto administer = [this](const AdminRequest& r) { return Administer(r.order, r.actor); };
+  local_.bus->Serve(kAdminister, administer, &thread_);
 }
 
 Status DirectoryService::Start() {
-  return thread_.Start("kiwi-directory", kDirectoryTickMs, [this] { LogReportedChanges(); });
-}
-
-void DirectoryService::Stop() {
-  reporter_.Stop();
-  thread_.Stop();
+  return thread_.Start(kDirectoryTickMs * 1ms, [this] { LogReportedChanges(); });
 }
 
 KnownShards DirectoryService::Describe() {
@@ -290,17 +277,12 @@ Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   AdminRequest admin = {.order = order};
   if (const auto* const client = request::ClientWriteScope::Current())
     admin.actor = {client->user().name, client->user().digest};
-  const Result<std::string> reply =
-      local_.waiter->CallLeader(kFirstShard, Method::kAdminister, Encode(admin), kAdminTimeoutMs);
-  const Status& error = reply.status();
-  if (error.code() == StatusCode::kBusy || error.code() == StatusCode::kInvalidArgument)
-    return error;
-  if (!error.ok()) {
-    return Status(StatusCode::kBusy,
-                  "the leader of shard 1, which keeps the directory, does not answer: " +
-                      std::string(error.message()));
-  }
-  return DecodeMessage<ShardId>(reply);
+  Result<ShardId> reply = local_.CallLeader(kFirstShard, kAdminister, admin);
+  const StatusCode code = reply.status().code();
+  if (reply.ok() || code == StatusCode::kBusy || code == StatusCode::kInvalidArgument) return reply;
+  return Status(StatusCode::kBusy,
+                "the leader of shard 1, which keeps the directory, does not answer: " +
+                    std::string(reply.status().message()));
 }
 
 // Logs the directory changes learned from reports. Shard 1 logs none until it has checked in,
@@ -314,27 +296,14 @@ void DirectoryService::LogReportedChanges() {
   }
 }
 
-// --- Requests of other nodes ---
-
-Result<std::string> DirectoryService::Forget(const std::string& request) {
-  KIWI_ASSIGN_OR_RETURN(const ForgetShard change, DecodeMessage<ForgetShard>(request));
-  KIWI_RETURN_IF_ERROR(local_.CheckServes());
-  KIWI_RETURN_IF_ERROR(local_.LogDurably(change));
-  return std::string();
-}
-
-Result<std::string> DirectoryService::Administer(const std::string& request) {
-  KIWI_ASSIGN_OR_RETURN(const AdminRequest admin, DecodeMessage<AdminRequest>(request));
-  KIWI_RETURN_IF_ERROR(local_.CheckServes());
-  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
-  if (std::holds_alternative<SwitchBalancer>(admin.order))
-    KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, admin.actor));
-  const auto serve = [&](const auto& order) { return Serve(order, admin.actor); };
-  KIWI_ASSIGN_OR_RETURN(const ShardId id, std::visit(serve, admin.order));
-  return Encode(id);
-}
-
 // --- Requests of operators ---
+
+Result<ShardId> DirectoryService::Administer(const ShardOrder& order, const Actor& actor) {
+  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
+  if (std::holds_alternative<SwitchBalancer>(order))
+    KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, actor));
+  return std::visit([&](const auto& each) { return Serve(each, actor); }, order);
+}
 
 Result<ShardId> DirectoryService::Serve(const DirectoryChange& change, const Actor& actor) {
   KIWI_RETURN_IF_ERROR(local_.LogDurably(change, actor));
@@ -436,8 +405,7 @@ Result<ShardId> DirectoryService::Serve(const RemoveShard& request, const Actor&
 }
 
 Status DirectoryService::AskToForget(ShardId asked, const ForgetShard& change) {
-  Status status =
-      local_.waiter->CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
+  Status status = local_.CallLeader(asked, kForget, change).status();
   if (status.ok() || status.code() == StatusCode::kBusy ||
       status.code() == StatusCode::kInvalidArgument) {
     return status;

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/membership/roster.h"
 #include "cluster/shards/core/directory_change.h"
@@ -36,7 +37,6 @@ class Reporter {
   // reporter's thread, and must not block. Call before Start.
   void SetVitals(std::function<Vitals()> vitals) { vitals_ = std::move(vitals); }
   Status Start();
-  void Stop() { thread_.Stop(); }
 
   // Returns a summary for each shard, in directory order.
   std::vector<ShardSummary> Summaries(const Directory& directory) const KIWI_EXCLUDES(mu_);
@@ -57,8 +57,8 @@ class Reporter {
   void UpdateRouter(const Directory& directory) KIWI_EXCLUDES(mu_);
   void Announce(const Report& report, const Directory& directory);
   void Send(const ReportExchange::Outgoing& outgoing) KIWI_EXCLUDES(mu_);
-  Result<std::string> OnReport(const std::string& request) KIWI_EXCLUDES(mu_);
-  Result<std::string> OnAnnouncement(const std::string& request) KIWI_EXCLUDES(mu_);
+  Result<ReportReply> OnReport(Report report) KIWI_EXCLUDES(mu_);
+  void OnAnnouncement(const Report& report) KIWI_EXCLUDES(mu_);
 
   const LocalShard local_;
   const membership::Roster& roster_;
@@ -77,7 +77,7 @@ class Reporter {
   mutable Mutex mu_;
   ReportExchange exchange_ KIWI_GUARDED_BY(mu_);
   std::optional<int64_t> first_shard_heard_ms_ KIWI_GUARDED_BY(mu_);
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-report", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 // One node's view of the shards.
@@ -118,7 +118,6 @@ class DirectoryService {
 
   // Starts answering operators. The reporter is started once there is a directory.
   Status Start();
-  void Stop();
 
   // The balancer uses the reporter to add vitals to outgoing reports and to read incoming ones.
   Reporter& reporter() { return reporter_; }
@@ -134,11 +133,8 @@ class DirectoryService {
  private:
   void LogReportedChanges();
 
-  // Handlers for requests from other nodes.
-  Result<std::string> Forget(const std::string& request);
-  Result<std::string> Administer(const std::string& request);
-
   // These methods run on the leader of shard 1.
+  Result<ShardId> Administer(const ShardOrder& order, const Actor& actor);
   Result<ShardId> Serve(const AddShard& order, const Actor& actor);
   Result<ShardId> Serve(const RemoveShard& order, const Actor& actor);
   Result<ShardId> Serve(const ListSpare& order, const Actor& actor);
@@ -151,7 +147,8 @@ class DirectoryService {
 
   const LocalShard local_;
   Reporter reporter_;
-  ServiceThread thread_;  // Serialises directory changes.
+  runtime::Service thread_{"kiwi-directory", local_.runtime(),
+                           runtime::Phase::kBeforeDrain};  // Serialises directory changes.
 };
 
 }  // namespace kiwi::shards

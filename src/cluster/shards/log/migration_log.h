@@ -59,8 +59,7 @@ struct RepeatedWrite {
   std::optional<int64_t> unix_ms = {};  // nullopt stands for BeforeAllExpiry.
   int64_t drift_ms = 0;   // How far the source's wall clock has jumped since the migration began.
   uint32_t settings = 0;  // The source's DigestOfSettings.
-  // The level at which the source applied the write. Version 0.9 does not send it.
-  uint64_t feature_level = 1;
+  uint64_t feature_level = 0;  // The level at which the source applied the write.
 
   static auto Fields(auto& w) {
     return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings, w.feature_level);

@@ -78,6 +78,7 @@ void KeyReader::BeginWrite(const keyspace::Db& db) {
   // This combination of flags identifies the server's own removal of expired hash fields.
   const bool sweeps =
       command.Is(commands::kInternal) && command.spec->effect == commands::effects::AsNoted;
+  feature_level_ = db.access().feature_level;
   route_ = sweeps && db.index() == 0 ? Route::kExpiredFields : Route::kValues;
   std::vector<int> positions;
   if (db.index() != 0 || !IsRepeatable(command) ||
@@ -126,8 +127,7 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
   const keyspace::Cause& cause = *access.cause;
   const int64_t work_ns = local_.clock->MonotonicNs() - begin_ns_;
   commands::RepeatedWrite write = {.unix_ms = access.now_ms + unix_offset_ms_,
-                                   .drift_ms = access.unix_offset_ms - unix_offset_ms_,
-                                   .feature_level = access.feature_level};
+                                   .drift_ms = access.unix_offset_ms - unix_offset_ms_};
   MutexLock lock(mu_);
   if (!complete) {
     for (const std::string_view key : keys_) MakeStale(key);
@@ -203,6 +203,7 @@ void KeyReader::MakeCurrent(std::string_view key) {
 }
 
 void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes, int64_t work_ns) {
+  write.feature_level = feature_level_;
   write.settings = commands::DigestOfSettings(local_.keyspace->options());
   uint64_t bytes = 0;
   for (const std::string& arg : write.args) bytes += sizeof(std::string) + arg.size();

@@ -125,6 +125,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::vector<std::string_view> keys_;
   uint64_t bytes_before_ = 0;
   int64_t begin_ns_ = 0;
+  uint64_t feature_level_ = 0;
 
   // A key becomes current or stale only while both mu_ and the key's stripe lock are held.
   mutable Mutex mu_;

@@ -1,16 +1,14 @@
 #include "cluster/shards/migration/migrator.h"
 
 #include <algorithm>
-#include <chrono>
 #include <cstdlib>
 #include <memory>
 #include <string>
-#include <thread>
 #include <utility>
 
 #include "base/check.h"
-#include "base/fields.h"
 #include "base/log.h"
+#include "base/runtime/runtime.h"
 #include "cluster/shards/log/migration_log.h"
 
 namespace kiwi::shards {
@@ -70,14 +68,10 @@ constexpr int64_t kBusyMsMax = 300'000;
 
 Status GiveUp(std::string why) { return {StatusCode::kAborted, std::move(why)}; }
 
-void SleepMs(int64_t ms) { std::this_thread::sleep_for(std::chrono::milliseconds(ms)); }
-
 }  // namespace
 
-Export::Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
-               ExportControls* controls)
+Export::Export(const LocalShard& local, Migration migration, ExportControls* controls)
     : local_(local),
-      thread_(*thread),
       channel_(local),
       migration_(std::move(migration)),
       controls_(*controls),
@@ -92,13 +86,13 @@ void Export::Run() {
     const ExportDriver::Action action = *driver.Next(*migration);
     const Status status = Perform(action);
     driver.OnDone(action, status, acknowledged_);
-    if (!status.ok() && action.step.kind == StepKind::kAbort) SleepMs(20);
+    if (!status.ok() && action.step.kind == StepKind::kAbort) local_.Never().Pause(20ms);
   }
   controls_.gate.Leave();
 }
 
 std::optional<Migration> Export::Undecided() const {
-  if (thread_.stopping() || !local_.node->is_leader() || !local_.serves()) return std::nullopt;
+  if (local_.stopping() || !local_.node->is_leader() || !local_.serves()) return std::nullopt;
   const std::shared_ptr<const ShardState> state = local_.store->state();
   const Migration* const current = CurrentExport(*state);
   if (current == nullptr || current->number != migration_.number) return std::nullopt;
@@ -128,7 +122,7 @@ Status Export::Perform(const ExportDriver::Action& action) {
 }
 
 void Export::AwaitResume(Phase phase) const {
-  while (controls_.pause == phase && Undecided()) SleepMs(5);
+  while (controls_.pause == phase && Undecided()) local_.Never().Pause(5ms);
 }
 
 Status Export::Copy() {
@@ -152,7 +146,7 @@ Status Export::AwaitGate() {
   while (controls_.gate.IsHeld(channel_.NowMs())) {
     // An empty chunk tells the target that the migration is alive.
     if (channel_.NowMs() >= end_ms || !Undecided()) return Push({});
-    SleepMs(5);
+    local_.Never().Pause(5ms);
   }
   return {};
 }
@@ -194,7 +188,7 @@ Status Export::Push(Chunk chunk) {
 }
 
 Status Export::AwaitOldest() {
-  const Result<std::string> reply = channel_.Await(in_flight_.front().reply);
+  const Result<int64_t> reply = local_.Await(in_flight_.front().reply);
   if (reply.ok()) {
     KIWI_RETURN_IF_ERROR(CheckClocks(in_flight_.front().sent_unix_ms, *reply));
     in_flight_.pop_front();
@@ -203,7 +197,7 @@ Status Export::AwaitOldest() {
     return {};
   }
   KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
-  for (size_t i = 1; i < in_flight_.size(); ++i) (void)channel_.Await(in_flight_[i].reply);
+  for (size_t i = 1; i < in_flight_.size(); ++i) (void)local_.Await(in_flight_[i].reply);
   for (size_t i = 0; i < in_flight_.size(); ++i)
     in_flight_[i].reply = SendChunk(in_flight_[i].chunk, acknowledged_ + i);
   return {};
@@ -217,8 +211,9 @@ Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
   return channel_.Send({.step = {StepKind::kChunk, named, acknowledged_},
                         .growth_bytes = chunk.growth_bytes,
                         .feature_level = local_.node->feature_level(),
-                        .urgent = thaw_ms_ != 0},
-                       chunk.keys, TimeoutMs());
+                        .urgent = thaw_ms_ != 0,
+                        .keys = chunk.keys},
+                       TimeoutMs());
 }
 
 Status Export::SendStep(const Step& step) {
@@ -229,8 +224,7 @@ Status Export::SendStep(const Step& step) {
                             .shared_version = local_.store->users_version()};
   for (;;) {
     const int64_t sent_unix_ms = channel_.UnixMs();
-    Channel::Pending pending = channel_.Send(request, {}, TimeoutMs());
-    const Result<std::string> reply = channel_.Await(pending);
+    const Result<int64_t> reply = local_.Await(channel_.Send(request, TimeoutMs()));
     if (reply.ok()) return CheckClocks(sent_unix_ms, *reply);
     KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
   }
@@ -238,11 +232,10 @@ Status Export::SendStep(const Step& step) {
 
 // Checks both shards' clocks; called after each reply. Expiry times are sent as Unix times, so keys
 // can vanish if a clock is wrong even for a single chunk.
-Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
+Status Export::CheckClocks(int64_t sent_unix_ms, int64_t target_ms) const {
   if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
       commands::kClockSkewMsMax)
     return GiveUp("the clock of the source was set");
-  const int64_t target_ms = Decode<int64_t>(reply).value_or(0);
   if (target_ms < sent_unix_ms - commands::kClockSkewMsMax ||
       target_ms > channel_.UnixMs() + commands::kClockSkewMsMax)
     return GiveUp("the clocks of the two shards differ by more than 250 ms; synchronise them");
@@ -250,7 +243,8 @@ Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
 }
 
 Status Export::MayRetry(const Status& error) {
-  if (error.code() == StatusCode::kInvalidArgument) return error;
+  if (error.code() == StatusCode::kInvalidArgument || error.code() == StatusCode::kSerialization)
+    return error;
   if (!Undecided()) return GiveUp("the leader of the source has changed");
   const int64_t now_ms = channel_.NowMs();
   if (error.code() == StatusCode::kBusy) heard_ms_ = now_ms;
@@ -258,7 +252,7 @@ Status Export::MayRetry(const Status& error) {
     return error.WithContext("the target was not ready in time");
   if (now_ms - heard_ms_ > kSilenceMsMax) return error.WithContext("the target is unreachable");
   if (now_ms - advanced_ms_ > kBusyMsMax) return error.WithContext("the target stays busy");
-  SleepMs(thaw_ms_ != 0 ? 5 : 50);
+  local_.Never().Pause(thaw_ms_ != 0 ? 5ms : 50ms);
   return {};
 }
 
@@ -278,13 +272,8 @@ Migrator::Migrator(const LocalShard& local) : local_(local) {
 
 Status Migrator::Start() {
   constexpr int64_t kPeriodMs = 100;
-  KIWI_RETURN_IF_ERROR(exporter_.Start("kiwi-export", kPeriodMs, [this] { RunCurrentExport(); }));
-  return finisher_.Start("kiwi-finish", kPeriodMs, [this] { FinishDecided(); });
-}
-
-void Migrator::Stop() {
-  exporter_.Stop();
-  finisher_.Stop();
+  KIWI_RETURN_IF_ERROR(exporter_.Start(kPeriodMs * 1ms, [this] { RunCurrentExport(); }));
+  return finisher_.Start(kPeriodMs * 1ms, [this] { FinishDecided(); });
 }
 
 Status Migrator::Begin(ShardId target, const SlotSet& slots) {
@@ -325,7 +314,7 @@ void Migrator::RunCurrentExport() {
   if (!local_.node->is_leader() || !local_.serves()) return;
   const std::shared_ptr<const ShardState> now = state();
   if (const Migration* const migration = CurrentExport(*now))
-    Export(local_, &exporter_, *migration, &controls_).Run();
+    Export(local_, *migration, &controls_).Run();
 }
 
 // Finishes committed migrations before aborted ones, because clients are waiting for the slots of a
@@ -377,11 +366,9 @@ Status Migrator::SendToTarget(const Step& step) {
   if (state()->directory.Find(step.migration.target) == nullptr)
     return {StatusCode::kInvalidArgument, "the target has been removed"};
   // Retry on kBusy: the target refuses kActivate until its clock reaches the time of the commit.
-  for (const int64_t end_ms = channel_.NowMs() + kTimeoutMs;;) {
-    Channel::Pending pending = channel_.Send({.step = step}, {}, kTimeoutMs);
-    Status status = channel_.Await(pending).status();
-    if (status.code() != StatusCode::kBusy || channel_.NowMs() > end_ms) return status;
-    std::this_thread::sleep_for(std::chrono::milliseconds(2));
+  for (const runtime::Deadline deadline = local_.After(kTimeoutMs);;) {
+    Status status = local_.Await(channel_.Send({.step = step}, kTimeoutMs)).status();
+    if (status.code() != StatusCode::kBusy || !deadline.Pause(2ms)) return status;
   }
 }
 

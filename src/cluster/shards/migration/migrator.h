@@ -11,6 +11,7 @@
 #include <string_view>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/shards/core/migration.h"
 #include "cluster/shards/core/state.h"
@@ -61,11 +62,10 @@ struct ExportControls {
 // it is committed or aborted. Used by one thread. The pointers must outlive the object.
 class Export {
  public:
-  Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
-         ExportControls* controls);
+  Export(const LocalShard& local, Migration migration, ExportControls* controls);
 
-  // Runs the migration until it is committed or aborted, this node no longer leads, or the thread
-  // is stopping.
+  // Runs the migration until it is committed or aborted, this node no longer leads, or it is
+  // stopping.
   void Run();
 
  private:
@@ -96,16 +96,15 @@ class Export {
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
-  // Returns an error if the target's time in `reply` is too far from this shard's, or if this
+  // Returns an error if the target's time is too far from this shard's, or if this
   // shard's clock has jumped.
-  Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
+  Status CheckClocks(int64_t sent_unix_ms, int64_t target_ms) const;
   // Decides whether to resend a request that failed with `error`. If it should be resent, pauses
   // briefly and returns ok. Otherwise returns the final error.
   Status MayRetry(const Status& error);
   int64_t TimeoutMs() const;
 
   const LocalShard local_;
-  const ServiceThread& thread_;
   const Channel channel_;
   const Migration migration_;
   ExportControls& controls_;
@@ -130,14 +129,13 @@ struct MigrationStats {
 
 // Runs this shard's outgoing migrations. One background thread copies the keys. A second one tells
 // each target whether its migration was committed or aborted, so that a long copy does not delay
-// those messages. Start and Stop must be called from the same thread.
+// those messages.
 class Migrator {
  public:
   // Create before the node starts.
   explicit Migrator(const LocalShard& local);
 
   Status Start();
-  void Stop();
   MigrationStats stats() const;
 
   // Queues a migration, and waits until it is in the log. Returns kInvalidArgument if the shard
@@ -170,8 +168,8 @@ class Migrator {
   std::atomic<int64_t> last_wait_us_{0};
   // For each target that has not answered an abort, the monotonic time of the next attempt.
   std::map<ShardId, int64_t> retry_ms_;
-  ServiceThread exporter_;
-  ServiceThread finisher_;
+  runtime::Service exporter_{"kiwi-export", local_.runtime(), runtime::Phase::kBeforeDrain};
+  runtime::Service finisher_{"kiwi-finish", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 }  // namespace kiwi::shards

@@ -6,45 +6,44 @@
 #include <utility>
 #include <vector>
 
-#include "base/fields.h"
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/log/migration_log.h"
 #include "cluster/shards/node/local_shard.h"
 #include "request/batch.h"
 
 namespace kiwi::shards {
+namespace {
+
+// Both methods return the Unix time of the called shard, in milliseconds.
+constexpr rpc::Method<StepRequest, int64_t> kMigrationStep{"migration.step", 2s, rpc::kLeaderOnly};
+constexpr rpc::Method<StepRequest, int64_t> kMigrationChunk{"migration.chunk", 2s,
+                                                            rpc::kLeaderOnly | rpc::kBulk};
+
+}  // namespace
 
 // --- Channel ---
 
-Status Channel::Log(const Step& step) const {
-  return local_.waiter->Log(commands::MakeStepCommand(step));
-}
+Status Channel::Log(const Step& step) const { return local_.Log(commands::MakeStepCommand(step)); }
 
 Status Channel::Sync() const {
   constexpr int64_t kTimeoutMs = 3000;
-  return local_.waiter->AwaitSynced(kTimeoutMs);
+  return local_.AwaitSynced(kTimeoutMs);
 }
 
-Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys,
-                               int64_t timeout_ms) const {
+Channel::Pending Channel::Send(const StepRequest& request, int64_t timeout_ms) const {
   const Step& step = request.step;
   const ShardId to = step.kind < StepKind::kBegin ? step.migration.source : step.migration.target;
-  const Method method =
-      step.kind == StepKind::kChunk ? Method::kMigrationChunk : Method::kMigrationStep;
-  std::string bytes = Encode(request);
-  bytes.append(keys);
-  return local_.waiter->SendToLeader(to, method, std::move(bytes), timeout_ms);
+  const auto& method = step.kind == StepKind::kChunk ? kMigrationChunk : kMigrationStep;
+  return local_.router->Call(to, method.Within(timeout_ms * 1ms), request);
 }
 
 // Does nothing if the witness is the target, which logs the commit anyway when it activates the
 // slots.
 Status Channel::SendToWitness(const Migration& migration) const {
-  constexpr int64_t kTimeoutMs = 2000;
   const ShardId witness = WitnessOf(migration.source, local_.store->state()->directory);
   if (witness == migration.target || witness == kNoShard) return {};
   const StepRequest request = {.step = {StepKind::kWitness, migration}};
-  const Result<std::string> reply =
-      local_.waiter->CallLeader(witness, Method::kMigrationStep, Encode(request), kTimeoutMs);
+  const Result<int64_t> reply = local_.CallLeader(witness, kMigrationStep, request);
   if (reply.ok()) return {};
   return {StatusCode::kBusy, "the witness, " + ShardName(witness) +
                                  ", does not answer: " + std::string(reply.status().message())};
@@ -65,32 +64,20 @@ Status TargetIsPurging() { return {StatusCode::kBusy, "the target is deleting ol
 
 StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict)
     : local_(local), memory_(*memory), evict_(std::move(evict)) {
-  const auto post = [this](std::string bytes, const Bus::Reply& reply) {
-    if (!thread_.Post([this, request = std::move(bytes), reply]() mutable {
-          Serve(std::move(request), reply);
-        }))
-      reply(Status(StatusCode::kUnavailable, "the node takes no requests now"));
-  };
-  local.bus->HandleOnLeader(Method::kMigrationStep, post);
-  local.bus->HandleOnLeader(Method::kMigrationChunk, post);
+  for (const auto& method : {kMigrationStep, kMigrationChunk})
+    local.bus->Serve(method, std::bind_front(&StepServer::Serve, this), &thread_);
   local.store->Subscribe([this] { thread_.Wake(); });
 }
 
 Status StepServer::Start() {
-  return thread_.Start("kiwi-import", /*period_ms=*/250, [this] { Tick(); });
+  return thread_.Start(250ms, [this] { Tick(); });
 }
 
-void StepServer::Serve(std::string bytes, const Bus::Reply& reply) {
-  std::string_view rest = bytes;
-  StepRequest request;
-  if (!Get(&rest, &request) || request.step.kind < StepKind::kInquire)
-    return reply(Status(StatusCode::kInvalidArgument, "the request is malformed"));
+// A shard that has not checked in can still act as a witness.
+void StepServer::Serve(const StepRequest& request, const rpc::Done<int64_t>& reply) {
   if (request.step.kind != StepKind::kWitness && !local_.serves())
     return reply(local_.CheckServes());
-  if (request.step.kind == StepKind::kChunk) {
-    bytes.erase(0, bytes.size() - rest.size());
-    return StoreChunk(request, std::move(bytes), reply);
-  }
+  if (request.step.kind == StepKind::kChunk) return StoreChunk(request, reply);
   reply(MakeReply(ApplyAndSync(request)));
 }
 
@@ -105,7 +92,7 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
 
 // Proposes a chunk, and replies once the chunk is applied. Does not wait for a disk sync, because
 // syncing kReady later makes all chunks durable.
-void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
+void StepServer::StoreChunk(const StepRequest& request, const rpc::Done<int64_t>& reply) {
   // The source's level can rise during a migration.
   if (const Status status = CheckLevel(request); !status.ok()) return reply(status);
   if (!request.urgent && local_.node->proposer().holds_bulk())
@@ -122,13 +109,13 @@ void StepServer::StoreChunk(const StepRequest& request, std::string keys, const 
     memory_.Return(bytes);
     reply(MakeReply(status));
   };
-  local_.store->Propose(commands::MakeStepCommand(request.step, std::move(keys)), done,
+  local_.store->Propose(commands::MakeStepCommand(request.step, std::string(request.keys)), done,
                         request.urgent ? 0 : bytes);
 }
 
-Result<std::string> StepServer::MakeReply(const Status& status) const {
+Result<int64_t> StepServer::MakeReply(const Status& status) const {
   if (!status.ok()) return status;
-  return Encode(channel_.UnixMs());
+  return channel_.UnixMs();
 }
 
 Status StepServer::CheckLevel(const StepRequest& request) const {
@@ -174,7 +161,7 @@ Status StepServer::Reserve(uint64_t bytes) {
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
     // Wait for the evictions by logging an empty record after them. Otherwise the next attempt
     // could choose the same keys, and count their bytes twice.
-    KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(commands::kExpireCommand)}));
+    KIWI_RETURN_IF_ERROR(local_.Log({std::string(commands::kExpireCommand)}));
   }
   return {StatusCode::kBusy, "the target is evicting keys"};
 }
@@ -210,7 +197,7 @@ void StepServer::WatchImport(const Migration& import) {
   }
   if (channel_.NowMs() - inquired_ms_ < kInquireMs) return;
   inquired_ms_ = channel_.NowMs();
-  (void)channel_.Send({.step = {StepKind::kInquire, import}}, {}, kInquireMs);
+  (void)channel_.Send({.step = {StepKind::kInquire, import}}, kInquireMs);
   if (import.phase != Phase::kCopying || inquired_ms_ - changed_ms_ < kAbandonMs) return;
   Step step{StepKind::kGiveUp, import};
   step.migration.error = "the source has sent nothing for ten minutes";

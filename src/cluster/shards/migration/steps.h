@@ -9,6 +9,7 @@
 #include <string_view>
 #include <tuple>
 
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/shards/core/migration.h"
 #include "cluster/shards/node/local_shard.h"
@@ -17,7 +18,7 @@
 
 namespace kiwi::shards {
 
-// A request for another shard to apply a step. The keys of a chunk follow it on the wire.
+// A request for another shard to apply a step.
 struct StepRequest {
   Step step;
   // Memory that the target will need. In a kBegin this covers all migrating slots, and in a kChunk
@@ -29,9 +30,11 @@ struct StepRequest {
   uint64_t shared_version = 0;
   // True once the slots are frozen; the chunk then does not yield to client traffic.
   bool urgent = false;
+  std::string_view keys = {};  // Only in a kChunk.
 
+  bool Valid() const { return step.kind >= StepKind::kInquire; }
   static auto Fields(auto& r) {
-    return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent);
+    return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent, r.keys);
   }
 };
 
@@ -39,8 +42,8 @@ struct StepRequest {
 // Thread-safe. The calls fail with kUnavailable once the node stops.
 class Channel {
  public:
-  // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
-  using Pending = Waiter::Pending;
+  // The reply to a StepRequest is the Unix time of the other shard, in milliseconds.
+  using Pending = runtime::Future<Result<int64_t>>;
 
   explicit Channel(const LocalShard& local) : local_(local) {}
 
@@ -50,8 +53,7 @@ class Channel {
   Status Sync() const;
 
   // Sends the request to the shard that must log the step.
-  Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
-  Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
+  Pending Send(const StepRequest& request, int64_t timeout_ms) const;
 
   // Makes this shard's witness (cluster/shards/core/check_in.h) log and sync a committed migration.
   // All errors are kBusy.
@@ -65,7 +67,7 @@ class Channel {
 };
 
 // Runs on this shard's leader, and applies the migration steps from other shards on a background
-// thread. Start and Stop must be called from the same thread.
+// thread.
 class StepServer {
  public:
   // Proposes evictions to free at most `bytes`. Returns false if it proposes none.
@@ -75,13 +77,12 @@ class StepServer {
   StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict);
 
   Status Start();
-  void Stop() { thread_.Stop(); }
 
  private:
-  void Serve(std::string bytes, const Bus::Reply& reply);
+  void Serve(const StepRequest& request, const rpc::Done<int64_t>& reply);
   Status ApplyAndSync(const StepRequest& request);
-  void StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply);
-  Result<std::string> MakeReply(const Status& status) const;
+  void StoreChunk(const StepRequest& request, const rpc::Done<int64_t>& reply);
+  Result<int64_t> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
   Status CheckLevel(const StepRequest& request) const;
@@ -105,7 +106,7 @@ class StepServer {
   int64_t changed_ms_ = 0;            // Monotonic time at which watched_ last changed.
   // Monotonic time of the last kInquire, or of the last change to watched_.
   int64_t inquired_ms_ = 0;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-import", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 }  // namespace kiwi::shards

@@ -52,22 +52,15 @@ std::vector<Address> RaftSelf::peers() const {
 
 namespace {
 
-// The head of a reply. The body that follows is the handler's result, or the message of an error.
 struct BusReplyHead {
-  StatusCode code = StatusCode::kOk;
   bool handled = false;
   // Set if the request is refused: the newest generation of the caller's shard, as far as the
   // called node knows.
   uint64_t generation = 0;
   std::optional<Leadership> leader;
 
-  static auto Fields(auto& h) { return std::tie(h.code, h.handled, h.generation, h.leader); }
+  static auto Fields(auto& h) { return std::tie(h.handled, h.generation, h.leader); }
 };
-
-raft::CallMessage EncodeBusReply(Result<std::string> result, BusReplyHead head) {
-  head.code = ToWireCode(result.status().code());
-  return {Encode(head), result.ok() ? *std::move(result) : std::string(result.status().message())};
-}
 
 uint64_t GenerationOf(ShardId id, const Self& self) {
   const std::shared_ptr<const ShardState> state = self.state();
@@ -85,7 +78,7 @@ std::optional<Address> ListedAddress(const Self& self) {
 }  // namespace
 
 struct RequestHead {
-  Method method = {};
+  std::string_view method;
   Group from;
   // This field and the next are the receiver's shard and generation, as the sender knows them.
   ShardId shard = kNoShard;
@@ -98,59 +91,51 @@ struct RequestHead {
   }
 };
 
-Bus::Bus(raft::Calls* calls, const Self* self) : calls_(*calls), self_(*self) {
+Bus::Bus(raft::Calls* calls, const Self* self, std::function<Status()> check_serves)
+    : rpc::Server([check = std::move(check_serves)](const rpc::Spec& method) {
+        return method.Is(rpc::kNeedsCheckIn) ? check() : Status();
+      }),
+      calls_(*calls),
+      self_(*self) {
   calls_.SetCallee(raft::CallService::kShards, this);
 }
 
-void Bus::Handle(Method method, Handler handler) {
-  const bool added = handlers_.emplace(method, std::move(handler)).second;
-  KIWI_CHECK(added, "two services handle the same method");
-}
-
-void Bus::HandleOnLeader(Method method, Handler handler) {
-  Handle(method, std::move(handler));
-  for_leader_.insert(method);
-}
-
-void Bus::Call(const Address& to, Method method, std::string request, int64_t timeout_ms,
-               Reply done) {
-  Try(to, kNoShard, method, std::make_shared<const std::string>(std::move(request)), timeout_ms,
+void Bus::Send(const Target& to, const rpc::Spec& method, std::string request,
+               rpc::Done<std::string> done) {
+  Try(to, method, std::make_shared<const std::string>(std::move(request)),
       [done = std::move(done)](Result<std::string> result, const Delivery&) {
         done(std::move(result));
       });
 }
 
-void Bus::Try(const Address& to, ShardId shard, Method method,
-              std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
+void Bus::Try(const Target& to, const rpc::Spec& method, std::shared_ptr<const std::string> request,
+              Outcome done) {
   // A fenced node no longer receives ACL user changes, so it must not send requests to other nodes
   // on behalf of its clients.
   if (self_.fenced()) return done(Status(StatusCode::kConfig, "this node is fenced"), {});
   const Group own = self_.group();
-  auto on_reply = [done = std::move(done), own, successor = successor_](
-                      Result<raft::CallMessage> reply, bool sent) {
-    if (!reply.ok()) return done(reply.status(), {sent});
-    const std::optional<BusReplyHead> head = Decode<BusReplyHead>(reply->head);
-    if (!head) return done(Status(StatusCode::kSerialization, "a reply is malformed"), {true});
-    if (head->generation > own.generation) *successor = head->generation;
-    if (head->code == StatusCode::kOk) return done(std::move(reply->body), {true, head->leader});
-    done(Status(FromWireCode(head->code), std::move(reply->body)), {head->handled, head->leader});
+  auto on_reply = [done = std::move(done), own, successor = successor_](raft::CallReply reply) {
+    const bool unknown = reply.body.status().code() == StatusCode::kUnknownOutcome;
+    const BusReplyHead head =
+        Decode<BusReplyHead>(reply.head).value_or(BusReplyHead{unknown || reply.body.ok()});
+    if (head.generation > own.generation) *successor = head.generation;
+    done(std::move(reply.body), {head.handled, head.leader});
   };
-  calls_.Call({.host = to.host,
-               .port = to.port,
-               .head = Encode(RequestHead{method, own, shard, GenerationOf(shard, self_),
+  calls_.Call({.host = to.address.host,
+               .port = to.address.port,
+               .head = Encode(RequestHead{method.name, own, to.shard, GenerationOf(to.shard, self_),
                                           ListedAddress(self_)}),
                .body = std::move(request),
-               .bulk = method == Method::kMigrationChunk || method == Method::kSearch,
-               .timeout_ms = timeout_ms},
+               .bulk = method.Is(rpc::kBulk),
+               .timeout = method.timeout},
               std::move(on_reply));
 }
 
-Status Bus::Admit(const RequestHead& head) const {
+Status Bus::Admit(const RequestHead& head, const rpc::Spec& method) const {
   const auto refusal = [](const std::string& why) {
     return Status(StatusCode::kConfig, "the called node " + why);
   };
-  if (!handlers_.contains(head.method)) return refusal("does not know this request; upgrade it");
-  if (head.method == Method::kSpareState) return {};
+  if (method.Is(rpc::kAnyCaller)) return {};
   const Group own = self_.group();
   if (own.cluster_id != head.from.cluster_id && head.shard != kNoShard && watch_)
     watch_(head.shard);
@@ -159,7 +144,7 @@ Status Bus::Admit(const RequestHead& head) const {
   if (head.shard != kNoShard && head.shard != own.shard)
     return refusal("does not belong to " + ShardName(head.shard));
   // After a move, the stored address of a member may lead to a node of another shard.
-  if (head.method == Method::kVouch && head.from.shard != own.shard)
+  if (method.Is(rpc::kOwnShardOnly) && head.from.shard != own.shard)
     return refusal("does not belong to " + ShardName(head.from.shard));
   if (head.generation > own.generation) *successor_ = head.generation;
   if (head.generation > own.generation || self_.fenced()) return refusal("is fenced");
@@ -168,28 +153,30 @@ Status Bus::Admit(const RequestHead& head) const {
   return {};
 }
 
-void Bus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
-  const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
-  if (head && head->CrossesShards() && self_.state()->directory.shards.size() <= 1) {
+void Bus::OnCall(std::string_view bytes, std::string body, Reply reply) {
+  const std::optional<RequestHead> head = Decode<RequestHead>(bytes);
+  if (!head) return reply({Status(StatusCode::kSerialization, "a request is malformed")});
+  if (head->CrossesShards() && self_.state()->directory.shards.size() <= 1) {
     MutexLock lock(mu_);
     last_caller_ = head->sender;
   }
-  const Status admitted =
-      head ? Admit(*head) : Status(StatusCode::kSerialization, "a request is malformed");
-  if (!admitted.ok()) {
-    const bool ours = head && head->from.cluster_id == self_.group().cluster_id;
-    return reply(
-        EncodeBusReply(admitted, {.generation = ours ? GenerationOf(head->from.shard, self_) : 0}));
+  const rpc::Spec* const method = Find(head->method);
+  if (const Status admitted = Admit(*head, method != nullptr ? *method : rpc::Spec());
+      !admitted.ok()) {
+    const bool ours = head->from.cluster_id == self_.group().cluster_id;
+    const uint64_t generation = ours ? GenerationOf(head->from.shard, self_) : 0;
+    return reply({admitted, Encode(BusReplyHead{.generation = generation})});
   }
-  std::optional<Leadership> leader;
-  if (for_leader_.contains(head->method)) leader = self_.leadership();
-  if (leader && leader->node != self_.id())
-    return reply(EncodeBusReply(Status(StatusCode::kNotLeader, "the called node does not lead"),
-                                {.leader = leader}));
-  handlers_.at(head->method)(
-      std::move(request.body), [leader, reply = std::move(reply)](Result<std::string> result) {
-        reply(EncodeBusReply(std::move(result), {.handled = true, .leader = leader}));
-      });
+  BusReplyHead accepted = {.handled = method != nullptr};
+  if (method != nullptr && method->Is(rpc::kLeaderOnly)) accepted.leader = self_.leadership();
+  if (accepted.leader && accepted.leader->node != self_.id()) {
+    return reply({Status(StatusCode::kNotLeader, "the called node does not lead"),
+                  Encode(BusReplyHead{.leader = accepted.leader})});
+  }
+  Dispatch(head->method, /*from=*/0, std::move(body),
+           [accepted, reply = std::move(reply)](Result<std::string> result) {
+             reply({std::move(result), Encode(accepted)});
+           });
 }
 
 std::optional<Address> Bus::LastCaller() const {
@@ -201,11 +188,10 @@ RefusingBus::RefusingBus(raft::Calls* calls, Watch watch) : watch_(std::move(wat
   calls->SetCallee(raft::CallService::kShards, this);
 }
 
-void RefusingBus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
-  const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
+void RefusingBus::OnCall(std::string_view bytes, std::string /*body*/, Reply reply) {
+  const std::optional<RequestHead> head = Decode<RequestHead>(bytes);
   if (head && head->CrossesShards()) watch_(head->from);
-  reply(
-      EncodeBusReply(Status(StatusCode::kConfig, "the called node lacks cluster-enabled yes"), {}));
+  reply({Status(StatusCode::kConfig, "the called node lacks cluster-enabled yes")});
 }
 
 // --- Router ---
@@ -218,13 +204,13 @@ constexpr size_t kTriedNodesMax = 32;
 
 }  // namespace
 
-// The state of one CallLeader call, which has one request in flight at a time.
+// The state of one call, which has one request in flight at a time.
 struct Router::Search {
   ShardId shard = kNoShard;
-  Method method = {};
+  rpc::Spec method;
   std::shared_ptr<const std::string> request;
   int64_t deadline_ms = 0;
-  Bus::Reply done;
+  rpc::Done<std::string> done;
   std::vector<Address> tried;
   Status error;  // the result if no further node can be tried
 };
@@ -285,15 +271,15 @@ std::optional<NodeInfo> Router::OwnerOf(uint16_t slot) const {
   return LeaderOf(self_.state()->directory.slots.At(slot).owner);
 }
 
-void Router::CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
-                        Bus::Reply done) {
+void Router::Send(const ShardId& shard, const rpc::Spec& method, std::string request,
+                  rpc::Done<std::string> done) {
   const std::shared_ptr<const ShardState> state = self_.state();
   const ShardInfo* const info = state->directory.Find(shard);
   const auto search = std::make_shared<Search>(Search{
       .shard = shard,
       .method = method,
       .request = std::make_shared<const std::string>(std::move(request)),
-      .deadline_ms = NowMs() + timeout_ms,
+      .deadline_ms = NowMs() + method.timeout / 1ms,
       .done = std::move(done),
       .error = {StatusCode::kNotFound, "the directory has no shard " + std::to_string(shard)}});
   if (shard == self_.group().shard) {
@@ -333,7 +319,8 @@ void Router::TryNext(const std::shared_ptr<Search>& search, Address choice) {
       !search->tried.empty() && (left_ms <= 0 || search->tried.size() >= kTriedNodesMax);
   if (!usable(choice) || exhausted) return search->done(search->error);
   search->tried.push_back(choice);
-  bus_.Try(choice, search->shard, search->method, search->request, left_ms,
+  search->method.timeout = left_ms * 1ms;
+  bus_.Try({choice, search->shard}, search->method, search->request,
            [this, search](Result<std::string> result, const Bus::Delivery& delivery) {
              OnOutcome(search, std::move(result), delivery);
            });

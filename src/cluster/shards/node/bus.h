@@ -9,7 +9,6 @@
 #include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <string>
 #include <tuple>
@@ -18,6 +17,7 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/rpc/rpc.h"
 #include "base/status.h"
 #include "cluster/shards/core/state.h"
 #include "raft/identity/protocol.h"
@@ -87,45 +87,19 @@ class RaftSelf final : public Self {
   const std::function<bool()> fenced_;
 };
 
-// The numbers are part of the wire format.
-enum class Method : uint8_t {
-  // cluster/shards/directory uses 1 to 9.
-  kCheckIn = 1,
-  kReport = 2,
-  kAnnounce = 3,
-  kAdminister = 4,
-  kForget = 5,
-  kVouch = 6,
-  // cluster/shards/migration uses 10 to 19.
-  kMigrationStep = 10,
-  kMigrationChunk = 11,  // Sent as bulk traffic, so that it does not delay other calls.
-  // cluster/shards/publish uses 20.
-  kPublish = 20,
-  // cluster/shards/shared uses 21 to 29.
-  kSharedChange = 21,
-  kSharedLacking = 22,
-  kSharedCopy = 23,
-  // cluster/shards/balancer uses 30 to 39.
-  kBalancerRequest = 30,
-  kBalancerAction = 31,
-  kSlotSizes = 32,
-  kSpareState = 33,  // The only method that an uninitialized node serves.
-  kScore = 34,
-  // search/shards uses 40. It is sent as bulk traffic, because its replies may be large.
-  kSearch = 40,
+// A node that Bus calls. Unless `shard` is kNoShard, a node of another shard refuses the call.
+struct Target {
+  Address address;
+  ShardId shard = kNoShard;
 };
 
 struct RequestHead;
 
-// Thread-safe. Handlers and callbacks run on the transport's thread or inside Call, so they must
-// not block.
-class Bus final : private raft::Callee {
+// The carrier of the methods between shards (base/rpc). A node may call itself. Requests with the
+// same method and address arrive in order. Besides the errors of raft::Calls, a call fails with
+// kConfig if the called node refuses this one, or if this node is fenced. Thread-safe.
+class Bus final : public rpc::Server, public rpc::Client<Target>, private raft::Callee {
  public:
-  // Passes the result to the caller. An error keeps its code and its message.
-  using Reply = std::function<void(Result<std::string>)>;
-  // A handler calls `reply` at most once. It may do so on any thread and at any time, even after
-  // the bus has been destroyed.
-  using Handler = std::function<void(std::string request, Reply reply)>;
   struct Delivery {
     // If false, no handler has received the request, and none ever will.
     bool maybe_handled = false;
@@ -134,29 +108,17 @@ class Bus final : private raft::Callee {
   using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
 
   // Create the bus before the transport starts, and destroy it after the transport has stopped. The
-  // pointers must outlive the bus.
-  Bus(raft::Calls* calls, const Self* self);
+  // pointers must outlive the bus. `check_serves` admits the methods with rpc::kNeedsCheckIn.
+  Bus(raft::Calls* calls, const Self* self, std::function<Status()> check_serves);
 
-  // Call these before the server starts. A handler registered with HandleOnLeader runs only on the
-  // shard's leader, which may have been deposed without knowing it. Other nodes reply with
-  // kNotLeader.
-  void Handle(Method method, Handler handler);
-  void HandleOnLeader(Method method, Handler handler);
   // Calls `watch` for each request from a cluster to which this node does not belong, passing the
   // shard that the caller believes this node belongs to. Call before the server starts.
   void WatchStrangers(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
-  // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests with
-  // the same method and address arrive in order. The bus's own errors are:
-  // - kBusy: too much is queued for the address;
-  // - kConfig: the called node refuses this node or belongs to another cluster, or this node is
-  //   fenced;
-  // - kNetwork: no reply came in time, or the connection failed. The request may have arrived.
-  void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
-  // Works like Call, but tells `done` whether the request may have been handled, so that the caller
-  // can try another node. The request is not copied. If `shard` is not kNoShard, a node that
-  // belongs to a different shard refuses the request with kConfig.
-  void Try(const Address& to, ShardId shard, Method method,
-           std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
+  void Send(const Target& to, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override;
+  // Works like Send, but tells the Router whether it may try another node.
+  void Try(const Target& to, const rpc::Spec& method, std::shared_ptr<const std::string> request,
+           Outcome done);
 
   // If another node has reported that a recovery replaced this shard, returns the new generation's
   // id and clears it. Returns 0 if there has been no such report since the last call.
@@ -167,8 +129,8 @@ class Bus final : private raft::Callee {
 
  private:
   // Returns the reason for refusing the request, if there is one.
-  Status Admit(const RequestHead& head) const;
-  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+  Status Admit(const RequestHead& head, const rpc::Spec& method) const;
+  void OnCall(std::string_view bytes, std::string body, Reply reply) override;
 
   raft::Calls& calls_;
   const Self& self_;
@@ -178,10 +140,7 @@ class Bus final : private raft::Callee {
       std::make_shared<std::atomic<uint64_t>>(0);
   mutable Mutex mu_;
   std::optional<Address> last_caller_ KIWI_GUARDED_BY(mu_);
-  // Constant once the transport runs.
-  std::map<Method, Handler> handlers_;
-  std::set<Method> for_leader_;
-  std::function<void(ShardId)> watch_;
+  std::function<void(ShardId)> watch_;  // Constant once the transport runs.
 };
 
 // Takes the place of Bus on a node without cluster-enabled, and refuses all requests. It still
@@ -197,13 +156,19 @@ class RefusingBus final : private raft::Callee {
   RefusingBus(raft::Calls* calls, Watch watch);
 
  private:
-  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+  void OnCall(std::string_view bytes, std::string body, Reply reply) override;
 
   const Watch watch_;
 };
 
-// Tracks the leader of each shard in memory, and sends requests there. Thread-safe.
-class Router {
+// Tracks the leader of each shard in memory, and calls it over the Bus. The shard may be this
+// node's own. A call follows redirects, and fails with kNotLeader if it finds no leader, or with
+// kNotFound for an unknown shard.
+//
+// Another node is tried only if the request has certainly not been handled. After kUnknownOutcome,
+// the next call starts with another node. Requests stay in order only as long as the first node
+// tried is the leader. Thread-safe.
+class Router final : public rpc::Client<ShardId> {
  public:
   // If a known leader has not been confirmed for this long, the router accepts a leader with a
   // lower term. A shard's term can go back when the shard is restored from a backup.
@@ -229,15 +194,8 @@ class Router {
   // Returns the result of LeaderOf for the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Sends a request to the leader of `shard`, which may be this node's own shard, and calls `done`
-  // as Bus::Call does. Follows redirects from nodes that are not the leader. Fails with kNotLeader
-  // if no leader is found, and with kNotFound for an unknown shard.
-  //
-  // Another node is tried only if the request has certainly not been handled. If it may have been,
-  // the call fails with kNetwork, and the next call starts with another node. Requests stay in
-  // order only as long as the first node tried is the leader.
-  void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
-                  Bus::Reply done);
+  void Send(const ShardId& shard, const rpc::Spec& method, std::string request,
+            rpc::Done<std::string> done) override;
 
  private:
   struct Route {

@@ -1,16 +1,13 @@
 #include "cluster/shards/node/local_shard.h"
 
 #include <algorithm>
-#include <chrono>
 #include <memory>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/fields.h"
 #include "base/hash.h"
 #include "base/random.h"
-#include "base/scheduler/worker_pool.h"
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
 #include "commands/shared_state.h"
@@ -19,116 +16,6 @@
 #include "request/once.h"
 
 namespace kiwi::shards {
-
-// --- Waiter ---
-
-namespace {
-
-constexpr std::chrono::milliseconds kInterruptCheckPeriod(20);
-// The pause between Poll's attempts grows by this step. The first pause is short, because clients
-// of frozen slots are blocked until AwaitSynced returns.
-constexpr int64_t kPauseStepUs = 500;
-
-Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
-
-// Calls `done` when the read barrier succeeds or fails, and then deletes itself.
-class AppliedWaiter final : public raft::ReadWaiter {
- public:
-  explicit AppliedWaiter(Bus::Reply done) : done_(std::move(done)) {}
-
- private:
-  void ReadReady(raft::ReadProof /*proof*/) override { Finish(std::string()); }
-  void ReadRefused() override { Finish(Status(StatusCode::kBusy, "the shard has no majority")); }
-  void Finish(Result<std::string> result) {
-    const std::unique_ptr<AppliedWaiter> self(this);
-    done_(std::move(result));
-  }
-
-  const Bus::Reply done_;
-};
-
-}  // namespace
-
-Result<std::string> Waiter::CallLeader(ShardId shard, Method method, std::string request,
-                                       int64_t timeout_ms) {
-  Pending pending = SendToLeader(shard, method, std::move(request), timeout_ms);
-  return Await(pending);
-}
-
-Status Waiter::Log(const std::vector<std::string>& args, const Actor& actor) {
-  Pending pending = Begin([&](Bus::Reply done) {
-    store_.ProposeFor(actor, args, [done = std::move(done)](const Status& status) {
-      status.ok() ? done(std::string()) : done(status);
-    });
-  });
-  return Await(pending).status();
-}
-
-Waiter::Pending Waiter::SendToLeader(ShardId shard, Method method, std::string request,
-                                     int64_t timeout_ms) {
-  return Begin([&](Bus::Reply done) {
-    router_.CallLeader(shard, method, std::move(request), timeout_ms, std::move(done));
-  });
-}
-
-Result<std::string> Waiter::Await(Pending& pending) {
-  const auto ready = [&] {
-    return pending.wait_for(kInterruptCheckPeriod) == std::future_status::ready;
-  };
-  if (!Repeat(ready)) return Interrupted();
-  return pending.get();
-}
-
-Status Waiter::AwaitApplied() {
-  Pending pending = Begin([&](Bus::Reply done) {
-    node_.AwaitRead(std::make_unique<AppliedWaiter>(std::move(done)).release());
-  });
-  return Await(pending).status();
-}
-
-// Waits for the commit index, not the applied index, so that the entry being applied is included.
-Status Waiter::AwaitSynced(int64_t timeout_ms) {
-  const raft::LogIndex index = node_.GetStatus().commit_index;
-  if (Poll(timeout_ms, /*pause_ms_max=*/1, [&] { return node_.replicas().MajoritySynced(index); }))
-    return {};
-  if (interrupted_) return Interrupted();
-  return {StatusCode::kUnavailable, "no majority of the shard has synced its log"};
-}
-
-bool Waiter::Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done) {
-  const int64_t deadline_ns = clock_.MonotonicNs() + timeout_ms * 1'000'000;
-  int64_t pause_us = 0;
-  bool succeeded = false;
-  Repeat([&] {
-    std::this_thread::sleep_for(std::chrono::microseconds(pause_us));
-    pause_us = std::min(pause_us + kPauseStepUs, pause_ms_max * 1000);
-    succeeded = done();
-    return succeeded || clock_.MonotonicNs() > deadline_ns;
-  });
-  return succeeded;
-}
-
-Waiter::Pending Waiter::Begin(FunctionRef<void(Bus::Reply)> begin) {
-  const auto promise = std::make_shared<std::promise<Result<std::string>>>();
-  Pending pending = promise->get_future();
-  if (interrupted_) {
-    promise->set_value(Interrupted());
-  } else {
-    begin([promise](Result<std::string> reply) { promise->set_value(std::move(reply)); });
-  }
-  return pending;
-}
-
-bool Waiter::Repeat(FunctionRef<bool()> step) {
-  const scheduler::WorkerPool::LongWait wait;
-  while (!step()) {
-    if (interrupted_) return false;
-    // If the pool has no substitute for this waiting worker, apply committed entries here.
-    // Otherwise all workers could be waiting for entries that no thread is free to apply.
-    if (wait.lacks_substitute()) node_.ApplyCommitted(MayBlock::kYes);
-  }
-  return true;
-}
 
 // --- LocalShard ---
 
@@ -160,23 +47,54 @@ SharedCopy LocalShard::ReadShared() const {
       !acl::UsersAreSettled(keyspace->records())) {
     return {};
   }
-  return {version, commands::EncodeSharedState(*keyspace), store->has_indexes()};
+  return {version, commands::EncodeSharedState(*keyspace)};
+}
+
+runtime::Runtime* LocalShard::runtime() const { return &node->runtime(); }
+
+runtime::Deadline LocalShard::After(int64_t timeout_ms) const {
+  return runtime()->After(timeout_ms * 1ms, runtime()->stopping());
+}
+
+Status LocalShard::Log(const std::vector<std::string>& args, const Actor& actor) const {
+  if (stopping()) return ShuttingDown();
+  runtime::Future<Status> logged;
+  store->ProposeFor(actor, args, logged.Completion());
+  return Await(std::move(logged));
+}
+
+Status LocalShard::AwaitApplied() const {
+  if (stopping()) return ShuttingDown();
+  Status status = Await(node->ReadBarrier());
+  // Other shards quote this message, so it must not speak of "this node".
+  if (status.code() == StatusCode::kBusy) return {StatusCode::kBusy, "the shard has no majority"};
+  return status;
+}
+
+// Waits for the commit index, not the applied index, so that the entry being applied is included.
+// The pauses are short, because the clients of frozen slots wait meanwhile.
+Status LocalShard::AwaitSynced(int64_t timeout_ms) const {
+  const raft::LogIndex index = node->GetStatus().commit_index;
+  if (After(timeout_ms).Poll([&] { return node->replicas().MajoritySynced(index); }, {500us, 1ms}))
+    return {};
+  if (stopping()) return ShuttingDown();
+  return {StatusCode::kUnavailable, "no majority of the shard has synced its log"};
 }
 
 Status LocalShard::SyncChanges() const {
-  return AsRepeatable(waiter->AwaitSynced(kDirectorySyncTimeoutMs));
+  return AsRepeatable(AwaitSynced(kDirectorySyncTimeoutMs));
 }
 
 Result<bool> LocalShard::LogIfNew(const DirectoryChange& change) const {
   const std::shared_ptr<const ShardState> before = store->state();
   ShardState after = *before;
   if (!ApplyDirectoryChange(after, change).ok() || after == *before) return false;
-  KIWI_RETURN_IF_ERROR(AsRepeatable(waiter->Log(CommandOf(change))));
+  KIWI_RETURN_IF_ERROR(AsRepeatable(Log(CommandOf(change))));
   return true;
 }
 
 Status LocalShard::LogDurably(const DirectoryChange& change, const Actor& actor) const {
-  KIWI_RETURN_IF_ERROR(AsRepeatable(waiter->Log(CommandOf(change), actor)));
+  KIWI_RETURN_IF_ERROR(AsRepeatable(Log(CommandOf(change), actor)));
   return SyncChanges();
 }
 

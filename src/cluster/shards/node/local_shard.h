@@ -1,20 +1,15 @@
-// The components of this node that all shard services use, and blocking wrappers for their calls.
+// The components of this node that all shard services use.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
-#include <functional>
-#include <future>
-#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
-#include "base/fields.h"
-#include "base/function_ref.h"
+#include "base/runtime/future.h"
 #include "base/status.h"
-#include "base/thread.h"
 #include "cluster/shards/core/directory_change.h"
 #include "cluster/shards/core/generation.h"
 #include "cluster/shards/node/bus.h"
@@ -28,67 +23,7 @@ class Node;
 
 namespace kiwi::shards {
 
-// Blocking wrappers for calls to the router and the store. All waits end when the node's services
-// stop.
-//
-// Thread-safe. Callers must hold no stripe lock, and must not run on a net loop or the transport's
-// thread. While a worker waits, another thread takes its place in the pool, so an unresponsive
-// shard does not delay other clients.
-class Waiter {
- public:
-  using Pending = std::future<Result<std::string>>;
-
-  // The pointers must outlive the waiter.
-  Waiter(raft::Node* node, Clock* clock, Store* store, Router* router)
-      : node_(*node), clock_(*clock), store_(*store), router_(*router) {}
-
-  // Makes all current and later waits fail with kUnavailable. Their requests may still take effect.
-  void Interrupt() { interrupted_ = true; }
-
-  // CallLeader and Log wait for the results of Router::CallLeader and Store::ProposeFor.
-  Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
-                                 int64_t timeout_ms);
-  Status Log(const std::vector<std::string>& args, const Actor& actor = {});
-
-  // SendToLeader and Await split CallLeader in two, for callers with several requests in flight.
-  Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
-  Result<std::string> Await(Pending& pending);
-
-  // Waits until this node has applied every entry that its shard has committed. Fails with kBusy or
-  // kUnavailable.
-  Status AwaitApplied();
-  // Waits until a majority has synced every entry that this node has applied. Fails with
-  // kUnavailable.
-  Status AwaitSynced(int64_t timeout_ms);
-  // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false on a
-  // timeout or an interrupt.
-  bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
-
- private:
-  // Calls `begin` with a completion callback, and returns a future that receives the callback's
-  // result.
-  Pending Begin(FunctionRef<void(Bus::Reply)> begin);
-  // Calls `step` repeatedly until it returns true; each call should block briefly. Returns false if
-  // the wait is interrupted.
-  bool Repeat(FunctionRef<bool()> step);
-
-  raft::Node& node_;
-  Clock& clock_;
-  Store& store_;
-  Router& router_;
-  std::atomic<bool> interrupted_{false};
-};
-
-// Decodes a request or a reply. If `bytes` holds an error, returns that error. Returns
-// kSerialization if the bytes are malformed.
-template <typename T>
-Result<T> DecodeMessage(const Result<std::string>& bytes) {
-  if (!bytes.ok()) return bytes.status();
-  std::optional<T> value = Decode<T>(*bytes);
-  if (!value)
-    return Status(StatusCode::kSerialization, "another node has sent a malformed message");
-  return *std::move(value);
-}
+inline Status ShuttingDown() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
 
 // The components of this node that the shard services use. All of them outlive the services. The
 // bus and the Raft node stop after the services do, and may invoke callbacks until they have
@@ -100,7 +35,6 @@ struct LocalShard {
   Store* store = nullptr;
   Bus* bus = nullptr;
   Router* router = nullptr;
-  Waiter* waiter = nullptr;  // interrupted before the services stop
   const Self* self = nullptr;
   identity::Nodes* nodes = nullptr;
   const std::atomic<bool>* serving = nullptr;
@@ -114,7 +48,34 @@ struct LocalShard {
   SharedCopy ReadShared() const;
   int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }
 
-  // The following methods block, and return kBusy if a later attempt may succeed.
+  runtime::Runtime* runtime() const;
+  bool stopping() const { return *runtime()->stopping(); }
+  // Return deadlines that also end when the services stop.
+  runtime::Deadline After(int64_t timeout_ms) const;
+  runtime::Deadline Never() const { return runtime()->Never(runtime()->stopping()); }
+
+  // The following methods wait (base/runtime), and fail with kUnavailable once the services stop.
+  // Their requests may still take effect.
+  template <typename R>
+  R Await(runtime::Future<R> future) const {
+    R result = future.Wait(Never());
+    // Another node that gets kUnavailable tries again, whereas kAborted would end its operation.
+    return stopping() && !result.ok() ? R(ShuttingDown()) : result;
+  }
+  template <typename Request, typename Reply>
+  Result<Reply> CallLeader(ShardId shard, const rpc::Method<Request, Reply>& method,
+                           const std::type_identity_t<Request>& request = {}) const {
+    return stopping() ? ShuttingDown() : Await(router->Call(shard, method, request));
+  }
+  // Returns the result of Store::ProposeFor.
+  Status Log(const std::vector<std::string>& args, const Actor& actor = {}) const;
+  // Returns once this node has applied every entry that its shard has committed, or else kBusy.
+  Status AwaitApplied() const;
+  // Returns once a majority has synced every entry that this node has applied, or else
+  // kUnavailable.
+  Status AwaitSynced(int64_t timeout_ms) const;
+
+  // The following methods wait too, and return kBusy if a later attempt may succeed.
   //
   // Returns once a majority has synced everything that this leader has applied.
   Status SyncChanges() const;

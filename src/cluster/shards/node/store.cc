@@ -36,7 +36,6 @@ Store::Store(keyspace::Records* records, raft::Node* node)
     : records_(*records),
       node_(*node),
       users_version_(commands::SharedVersion(*records)),
-      has_indexes_(commands::CountIndexes(*records) != 0),
       state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
   records->AddListener(this);
 }
@@ -73,14 +72,11 @@ Status Store::Execute(const std::vector<std::string>& args) {
 }
 
 void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name.starts_with(commands::kIndexRecords))
-    has_indexes_ = commands::CountIndexes(records_) != 0;
   if (name == commands::kShardRecord || name == commands::kSharedVersionRecord) OnRecordsReplaced();
 }
 
 void Store::OnRecordsReplaced() {
   auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
-  has_indexes_ = commands::CountIndexes(records_) != 0;
   const uint64_t users = commands::SharedVersion(records_);
   if (users_version_.exchange(users) != users || IsAwaited(*state(), *loaded))
     node_.log_writer().SyncNow();

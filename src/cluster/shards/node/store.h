@@ -43,7 +43,6 @@ class Store final : public keyspace::RecordListener {
   std::shared_ptr<const ShardState> state() const;
   // Returns the applied version of the users, functions and settings (commands::SharedVersion).
   uint64_t users_version() const { return users_version_; }
-  bool has_indexes() const { return has_indexes_; }  // Whether a search index is defined.
   // Adds a callback that runs after each state change, with all stripe locks held. It must be
   // quick, and must not take a stripe lock. Call before the node starts.
   void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
@@ -72,7 +71,6 @@ class Store final : public keyspace::RecordListener {
   raft::Node& node_;
   std::vector<std::function<void()>> subscribers_;
   std::atomic<uint64_t> users_version_;
-  std::atomic<bool> has_indexes_;
   mutable Mutex mu_;
   std::shared_ptr<const ShardState> state_ KIWI_GUARDED_BY(mu_);
 };

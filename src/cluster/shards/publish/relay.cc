@@ -20,6 +20,15 @@ namespace kiwi::shards {
 
 namespace {
 
+// A shard that has not checked in refuses the batch: its ACL users may be out of date, so a deleted
+// user may still be subscribed.
+constexpr rpc::Method<PublishBatch> kRelay{"publish.relay", 1s, rpc::kNeedsCheckIn};
+
+// Returns the method with a timeout that allows for the batch's size.
+rpc::Method<PublishBatch> RelayOf(const PublishBatch& batch) {
+  return kRelay.Within(kRelay.timeout + std::ssize(batch.messages) / 10'000 * 1ms);
+}
+
 size_t MemoryOf(const Parcel& parcel) { return 2 * sizeof parcel + parcel.bytes.size(); }
 
 }  // namespace
@@ -36,18 +45,18 @@ uint64_t Outbox::Expire(int64_t now_ms) {
   // A batch that was already sent may have arrived, so drop all of it. Putting its unexpired
   // messages into a new batch could deliver them twice.
   while (!empty() && now_ms - parcels_.front()->born_ms > kAgeMsMax)
-    dropped += batch_ != nullptr ? PopBatch() : PopParcel();
+    dropped += batch_ ? PopBatch() : PopParcel();
   return dropped;
 }
 
-std::shared_ptr<const std::string> Outbox::Batch(PublishHead* head) {
+const PublishBatch& Outbox::Batch(PublishHead* head) {
   KIWI_DCHECK(!empty(), "an empty outbox has no batch");
-  if (batch_ != nullptr) return batch_;
+  if (batch_) return *batch_;
   ++head->number;
-  std::string bytes = Encode(*head);
-  while (batched_ < parcels_.size() && bytes.size() < kPublishBatchBytes)
-    bytes += parcels_[batched_++]->bytes;
-  return batch_ = std::make_shared<const std::string>(std::move(bytes));
+  batch_ = {.head = *head};
+  while (batched_ < parcels_.size() && batch_->messages.size() < kPublishBatchBytes)
+    batch_->messages += parcels_[batched_++]->bytes;
+  return *batch_;
 }
 
 uint64_t Outbox::PopBatch() {
@@ -82,7 +91,7 @@ PublishSender::PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub)
 }
 
 Status PublishSender::Start() {
-  return thread_.Start("kiwi-publish", kPublishRetryMs, [this] { Tick(); });
+  return thread_.Start(kPublishRetryMs * 1ms, [this] { Tick(); });
 }
 
 void PublishSender::NoteState() {
@@ -129,7 +138,7 @@ void PublishSender::Tick() {
   });
   for (const ShardInfo& shard : state->directory.shards) {
     if (shard.id == state->id || shard.nodes.empty()) continue;
-    Target& target = targets_[shard.id];
+    Destination& target = targets_[shard.id];
     for (const std::shared_ptr<const Parcel>& parcel : parcels) {
       if (!target.outbox.Add(parcel)) CountDropped(parcel->count, shard.id);
     }
@@ -137,7 +146,7 @@ void PublishSender::Tick() {
   }
 }
 
-void PublishSender::Send(const ShardInfo& shard, Target& target) {
+void PublishSender::Send(const ShardInfo& shard, Destination& target) {
   if (target.sending || target.outbox.empty() || shard.nodes.empty()) return;
   const int64_t now_ms = local_.NowMs();
   CountDropped(target.outbox.Expire(now_ms), shard.id);
@@ -153,15 +162,15 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
   }
   target.node = node->id;
   target.sending = true;
-  const std::shared_ptr<const std::string> batch = target.outbox.Batch(&head_);
-  local_.bus->Try(node->address, shard.id, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
-                  [this, id = shard.id](const Result<std::string>& answer, const Bus::Delivery&) {
-                    thread_.Post([this, id, confirmed = answer.ok()] { OnAnswer(id, confirmed); });
-                  });
+  const PublishBatch& batch = target.outbox.Batch(&head_);
+  local_.bus->Call({node->address, shard.id}, RelayOf(batch), batch,
+                   [this, id = shard.id](const auto& answer) {
+                     thread_.Post([this, id, confirmed = answer.ok()] { OnAnswer(id, confirmed); });
+                   });
 }
 
 void PublishSender::OnAnswer(ShardId id, bool confirmed) {
-  Target& target = targets_.at(id);
+  Destination& target = targets_.at(id);
   KIWI_DCHECK(target.sending, "an answer arrived, but no batch is in flight");
   target.sending = false;
   if (confirmed) target.outbox.PopBatch();
@@ -193,32 +202,24 @@ constexpr int64_t kSkipMemberMs = 50;
 
 PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
     : local_(local), pubsub_(*pubsub) {
-  local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    // Refuse the batch while this shard is not serving: its ACL users may be out of date, so a
-    // deleted user may still be subscribed.
-    reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
-  });
+  local_.bus->Serve(kRelay, std::bind_front(&PublishReceiver::OnBatch, this));
 }
 
-Result<std::string> PublishReceiver::OnBatch(std::string_view request) {
-  const auto malformed = [] {
-    return Status(StatusCode::kSerialization, "a batch of published messages is malformed");
-  };
-  PublishHead head;
-  if (!Get(&request, &head)) return malformed();
+Status PublishReceiver::OnBatch(PublishBatch batch) {
   std::vector<std::pair<std::string_view, std::string_view>> messages;
-  for (std::string_view in = request; !in.empty();) {
+  for (std::string_view in = batch.messages; !in.empty();) {
     auto& [channel, text] = messages.emplace_back();
-    if (!GetLengthPrefixed(&in, &channel) || !GetLengthPrefixed(&in, &text)) return malformed();
+    if (!GetLengthPrefixed(&in, &channel) || !GetLengthPrefixed(&in, &text))
+      return {StatusCode::kSerialization, "a batch of published messages is malformed"};
   }
   // Forward a resent batch to the other members too, because its first receiver may not have
   // reached all of them.
-  if (!head.passed_on) PassOn(head, request, messages.size());
-  if (IsNew(head)) {
+  if (!std::exchange(batch.head.passed_on, true)) PassOn(batch, messages.size());
+  if (IsNew(batch.head)) {
     for (const auto& [channel, text] : messages) pubsub_.DeliverRelayed(channel, text);
     connection::PushQueue::Wake();
   }
-  return std::string();
+  return {};
 }
 
 bool PublishReceiver::IsNew(const PublishHead& head) {
@@ -229,28 +230,21 @@ bool PublishReceiver::IsNew(const PublishHead& head) {
   return true;
 }
 
-void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64_t count) {
-  const std::vector<Address> peers = local_.self->peers();
-  if (peers.empty()) return;
-  head.passed_on = true;
-  const auto batch = std::make_shared<std::string>(Encode(head));
-  *batch += messages;
+void PublishReceiver::PassOn(const PublishBatch& batch, uint64_t count) {
   const int64_t now_ms = local_.NowMs();
   std::erase_if(skipped_until_ms_,
                 [now_ms](const auto& member) { return member.second <= now_ms; });
   const ShardId shard = local_.self->state()->id;
-  for (const Address& peer : peers) {
+  for (const Address& peer : local_.self->peers()) {
     if (skipped_until_ms_.contains(peer)) {
       pubsub_.CountDropped(count);
       continue;
     }
-    local_.bus->Try(
-        peer, shard, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
-        [this, peer, count](const Result<std::string>& answer, const Bus::Delivery& delivery) {
-          if (answer.ok() || delivery.maybe_handled) return;
-          pubsub_.CountDropped(count);
-          skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
-        });
+    local_.bus->Call({peer, shard}, RelayOf(batch), batch, [this, peer, count](const auto& answer) {
+      if (answer.ok() || answer.status().code() == StatusCode::kUnknownOutcome) return;
+      pubsub_.CountDropped(count);
+      skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
+    });
   }
 }
 

@@ -1,7 +1,4 @@
 // Relays Pub/Sub messages to the other shards (README.md).
-//
-// A Method::kPublish request consists of a PublishHead followed by the messages. Each message is a
-// channel name and a payload, both length-prefixed.
 #pragma once
 
 #include <atomic>
@@ -10,6 +7,7 @@
 #include <deque>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <tuple>
@@ -17,6 +15,7 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "clients/pubsub/pubsub.h"
 #include "cluster/shards/core/slots.h"
@@ -45,10 +44,12 @@ struct PublishHead {
 // blocks the transport's thread.
 inline constexpr size_t kPublishBatchBytes = 64 << 10;
 
-// Returns how long a node may take to acknowledge a batch of this size.
-constexpr int64_t PublishTimeoutMs(size_t bytes) {
-  return 1000 + static_cast<int64_t>(bytes / 10'000);
-}
+struct PublishBatch {
+  PublishHead head;
+  std::string messages;  // Each is a channel name and a payload, both length-prefixed.
+
+  static auto Fields(auto& b) { return std::tie(b.head, b.messages); }
+};
 
 // Messages that were published at about the same time. Shared by all outboxes.
 struct Parcel {
@@ -75,7 +76,7 @@ class Outbox {
 
   // Returns the unacknowledged batch. If there is none, builds one from the oldest messages, and
   // increments `head->number` for it. The outbox must not be empty.
-  std::shared_ptr<const std::string> Batch(PublishHead* head);
+  const PublishBatch& Batch(PublishHead* head);
   // Drops the current batch and its messages, and returns the number of messages.
   uint64_t PopBatch();
 
@@ -84,7 +85,7 @@ class Outbox {
 
   std::deque<std::shared_ptr<const Parcel>> parcels_;
   size_t bytes_ = 0;
-  std::shared_ptr<const std::string> batch_;
+  std::optional<PublishBatch> batch_;
   size_t batched_ = 0;  // The number of parcels at the front of parcels_ that are in batch_.
 };
 
@@ -95,10 +96,9 @@ class PublishSender {
   PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub);
 
   Status Start();
-  void Stop() { thread_.Stop(); }
 
  private:
-  struct Target {
+  struct Destination {
     Outbox outbox;
     uint64_t node = 0;  // Batches go to this node for as long as it acknowledges them.
     bool sending = false;
@@ -111,7 +111,7 @@ class PublishSender {
 
   // These methods run on the sender's thread.
   void Tick();
-  void Send(const ShardInfo& shard, Target& target);
+  void Send(const ShardInfo& shard, Destination& target);
   void OnAnswer(ShardId id, bool confirmed);
   void CountDropped(uint64_t count, ShardId shard);
 
@@ -125,9 +125,9 @@ class PublishSender {
 
   // Sender's thread only.
   PublishHead head_;
-  std::map<ShardId, Target> targets_;
+  std::map<ShardId, Destination> targets_;
 
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-publish", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 // Delivers messages from other shards to this node's clients, and forwards them to the other
@@ -138,11 +138,11 @@ class PublishReceiver {
   PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub);
 
  private:
-  Result<std::string> OnBatch(std::string_view request);
+  Status OnBatch(PublishBatch batch);
   // Records the batch's number. Returns false if this batch, or a later one from the same sender,
   // has already arrived.
   bool IsNew(const PublishHead& head);
-  void PassOn(PublishHead head, std::string_view messages, uint64_t count);
+  void PassOn(const PublishBatch& batch, uint64_t count);
 
   const LocalShard local_;
   pubsub::Pubsub& pubsub_;

@@ -14,7 +14,6 @@
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "commands/shared_state.h"
-#include "keyspace/feature_level.h"
 #include "net/resp/reply_writer.h"
 #include "raft/node/node.h"
 #include "request/errors.h"
@@ -23,26 +22,22 @@
 namespace kiwi::shards {
 namespace {
 
-// The messages by which shards share their state (docs/formats.md, "Shards"):
-// - Method::kSharedChange takes a commands::SharedChange, and replies with a SharedChangeReply.
-// - Method::kSharedLacking takes a version, and replies with the shards that may lack it.
-// - Method::kSharedCopy takes a SharedCopy, and replies with the shard's resulting version. A copy
-//   of version 0 only asks for the version.
-struct SharedChangeReply {
-  std::string reply;  // Empty if the change was skipped because the client's ACL user has changed.
-  uint64_t version = 0;  // The version on shard 1 after the change.
-
-  static auto Fields(auto& r) { return std::tie(r.reply, r.version); }
-};
+constexpr uint32_t kOnServingLeader = rpc::kLeaderOnly | rpc::kNeedsCheckIn;
+constexpr rpc::Method<commands::SharedChange, SharedChangeReply> kChange{"shared.change", 10s,
+                                                                         kOnServingLeader};
+// Returns the shards that may lack a version.
+constexpr rpc::Method<uint64_t, std::vector<ShardId>> kLacking{"shared.lacking", 1s,
+                                                               kOnServingLeader};
+// Returns the shard's resulting version. A copy of version 0 only asks for it. A shard that has not
+// checked in refuses the copy, because the higher version would hide that its disks are outdated.
+constexpr rpc::Method<SharedCopy, uint64_t> kCopy{"shared.copy", 1s, kOnServingLeader};
 
 // --- ChangeForwarder ---
 
 // The timeout for each wait until other shards, or this node, have applied a change. It is long
 // enough for an election.
 constexpr int64_t kWaitMs = 4000;
-constexpr int64_t kQuestionTimeoutMs = 1000;
-constexpr int64_t kQuestionPauseMsMax = 50;
-constexpr int64_t kChangeTimeoutMs = 10'000;
+constexpr auto kQuestionPauseMax = 50ms;
 
 commands::SharedOutcome FailedChange(std::string_view error) {
   commands::SharedOutcome outcome;
@@ -61,12 +56,10 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
         "cannot be reached: {}",
         reached.message()));
   }
-  const Result<SharedChangeReply> applied =
-      DecodeMessage<SharedChangeReply>(local_.waiter->CallLeader(kFirstShard, Method::kSharedChange,
-                                                                 Encode(change), kChangeTimeoutMs));
+  const Result<SharedChangeReply> applied = local_.CallLeader(kFirstShard, kChange, change);
   if (!applied.ok()) {
     const StatusCode code = applied.status().code();
-    if (code == StatusCode::kNetwork || code == StatusCode::kSerialization ||
+    if (code == StatusCode::kUnknownOutcome || code == StatusCode::kSerialization ||
         code == StatusCode::kUnavailable) {
       return FailedChange(request::ProposalErrorText(raft::ProposalError::kUnknown));
     }
@@ -101,11 +94,12 @@ void ChangeForwarder::AwaitDistribution(uint64_t version) {
 
 Status ChangeForwarder::AwaitFirstShard() {
   Status status;
-  local_.waiter->Poll(kWaitMs, kQuestionPauseMsMax, [&] {
-    const Result<std::vector<ShardId>> answer = AskLacking(0);
-    status = answer.ok() ? Status() : answer.status();
-    return status.ok();
-  });
+  local_.After(kWaitMs).Poll(
+      [&] {
+        status = local_.CallLeader(kFirstShard, kLacking, 0).status();
+        return status.ok();
+      },
+      {500us, kQuestionPauseMax});
   return status;
 }
 
@@ -115,21 +109,19 @@ std::string ChangeForwarder::AwaitShards(uint64_t version) {
   for (const ShardInfo& shard : state->directory.shards) {
     if (shard.id != kFirstShard) lacking.push_back(shard.id);
   }
-  local_.waiter->Poll(kWaitMs, kQuestionPauseMsMax, [&] {
-    if (const auto answer = AskLacking(version); answer.ok()) lacking = *answer;
-    return lacking.empty();
-  });
+  local_.After(kWaitMs).Poll(
+      [&] {
+        const auto answer = local_.CallLeader(kFirstShard, kLacking, version);
+        if (answer.ok()) lacking = *answer;
+        return lacking.empty();
+      },
+      {500us, kQuestionPauseMax});
   if (lacking.empty()) return {};
   return fmt::format("shard{} {}", lacking.size() > 1 ? "s" : "", fmt::join(lacking, ", "));
 }
 
 bool ChangeForwarder::AwaitOwnNode(uint64_t version) {
-  return local_.waiter->Poll(kWaitMs, 1, [&] { return local_.store->users_version() >= version; });
-}
-
-Result<std::vector<ShardId>> ChangeForwarder::AskLacking(uint64_t version) {
-  return DecodeMessage<std::vector<ShardId>>(local_.waiter->CallLeader(
-      kFirstShard, Method::kSharedLacking, Encode(version), kQuestionTimeoutMs));
+  return local_.After(kWaitMs).Poll([&] { return local_.store->users_version() >= version; });
 }
 
 // --- Distributor ---
@@ -138,7 +130,6 @@ namespace {
 
 constexpr int64_t kDistributorTickMs = 100;
 constexpr int64_t kSyncTimeoutMs = 1000;
-constexpr int64_t kStampTimeoutMs = 1000;
 constexpr int64_t kCopyTimeoutMs = 3000;
 // The timeout for a copy grows by 1 ms per this many bytes.
 constexpr int64_t kCopyBytesPerMs = 1000;
@@ -156,74 +147,52 @@ constexpr size_t kSmallChangeBytes = 1024;
 
 Distributor::Distributor(const LocalShard& local) : local_(local) {
   local_.store->Subscribe([this] { thread_.Wake(); });
-  local_.bus->HandleOnLeader(
-      Method::kSharedChange,
-      [this](const std::string& request, const Bus::Reply& reply) { OnChange(request, reply); });
-  local_.bus->HandleOnLeader(
-      Method::kSharedCopy,
-      [this](const std::string& request, const Bus::Reply& reply) { OnCopy(request, reply); });
-  local_.bus->HandleOnLeader(
-      Method::kSharedLacking, [this](const std::string& request, const Bus::Reply& reply) {
-        if (!local_.serves()) return reply(local_.CheckServes());
-        const Result<uint64_t> version = DecodeMessage<uint64_t>(request);
-        version.ok() ? reply(Encode(Lacking(*version))) : reply(version.status());
-      });
+  local_.bus->Serve(kChange, std::bind_front(&Distributor::OnChange, this));
+  local_.bus->Serve(kCopy, std::bind_front(&Distributor::OnCopy, this));
+  local_.bus->Serve(kLacking, std::bind_front(&Distributor::Lacking, this));
 }
 
 Status Distributor::Start() {
-  return thread_.Start("kiwi-shared", kDistributorTickMs, [this] { Tick(); });
+  return thread_.Start(kDistributorTickMs * 1ms, [this] { Tick(); });
 }
 
-void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) {
-  const auto change = DecodeMessage<commands::SharedChange>(request);
-  if (!change.ok() || !commands::IsSharedChange(change->args))
+void Distributor::OnChange(const commands::SharedChange& change,
+                           const rpc::Done<SharedChangeReply>& reply) {
+  if (!commands::IsSharedChange(change.args))
     return reply(Status(StatusCode::kInvalidArgument, "the first shard knows no such change"));
-  if (!local_.serves()) return reply(local_.CheckServes());
   if (const uint64_t level =
-          commands::CommandTable::Get().FindByName(change->args[0])->spec->feature_level;
+          commands::CommandTable::Get().FindByName(change.args[0])->spec->feature_level;
       level > local_.node->feature_level()) {
     return reply(Status(StatusCode::kInvalidArgument,
                         fmt::format("shard 1 is not at feature level {} yet", level)));
   }
-  bool too_large = request.size() > kSmallChangeBytes;
+  const size_t bytes = Encode(change).size();
+  bool too_large = bytes > kSmallChangeBytes;
   {
     MutexLock lock(mu_);
-    too_large &= state_bytes_ + request.size() > kStateBytesMax;
+    too_large &= state_bytes_ + bytes > kStateBytesMax;
   }
   if (too_large) {
     return reply(Status(StatusCode::kInvalidArgument,
                         "with shards, users, functions and indexes may take at most 32 MB"));
   }
   request::InternalWrite::ProposeForUser(
-      *local_.node, change->args, change->user, change->user_digest,
+      *local_.node, change.args, change.user, change.user_digest,
       [this, reply](const request::WriteResult& result) {
         const bool skipped = result.status().code() == StatusCode::kFailedPrecondition;
         std::string text = skipped ? "" : request::ToResp(result);
         thread_.Wake();
-        reply(Encode(SharedChangeReply{std::move(text), local_.store->users_version()}));
+        reply(SharedChangeReply{std::move(text), local_.store->users_version()});
       });
   local_.node->WakeLog();
 }
 
-// Logs a newer copy of the shared state, and replies with this shard's version. A shard that has
-// not checked in refuses the copy, because adopting the higher version would hide that its disks
-// are outdated.
-void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
-  const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
-  if (!copy.ok()) return reply(copy.status());
-  // A shard skips the search indexes of a copy until its nodes are upgraded. It then reports an
-  // older version, so that it gets the copy again.
-  const auto version = [this, has_indexes = copy->has_indexes] {
-    const uint64_t applied = local_.store->users_version();
-    const bool skipped = has_indexes && !local_.store->has_indexes() &&
-                         local_.node->feature_level() >= keyspace::kSearchLevel;
-    return skipped && applied != 0 ? applied - 1 : applied;
+void Distributor::OnCopy(const SharedCopy& copy, const rpc::Done<uint64_t>& reply) {
+  const auto done = [this, reply](const Status& status) {
+    status.ok() ? reply(local_.store->users_version()) : reply(status);
   };
-  const auto done = [version, reply](const Status& status) {
-    status.ok() ? reply(Encode(version())) : reply(status);
-  };
-  if (!local_.serves() || copy->version <= version()) return done(local_.CheckServes());
-  local_.store->Propose(commands::MakeSharedCopyCommand(copy->version, copy->state), done);
+  if (copy.version <= local_.store->users_version()) return done({});
+  local_.store->Propose(commands::MakeSharedCopyCommand(copy.version, copy.state), done);
 }
 
 std::vector<ShardId> Distributor::Lacking(uint64_t version) const {
@@ -257,8 +226,8 @@ void Distributor::Tick() {
 bool Distributor::RenewSnapshot() {
   if (snapshot_.version == local_.store->users_version()) return true;
   const SharedCopy copy = local_.ReadShared();
-  if (copy.version == 0 || !local_.waiter->AwaitSynced(kSyncTimeoutMs).ok()) return false;
-  snapshot_ = {copy.version, Encode(copy), Encode(SharedCopy{.has_indexes = copy.has_indexes})};
+  if (copy.version == 0 || !local_.AwaitSynced(kSyncTimeoutMs).ok()) return false;
+  snapshot_ = copy;
   MutexLock lock(mu_);
   state_bytes_ = copy.state.size();
   return true;
@@ -275,13 +244,10 @@ void Distributor::Visit(ShardId shard) {
     if (peer.calling || (!sends && local_.clock->MonotonicNs() < peer.next_call_ns)) return;
     peer.calling = true;
   }
-  const std::string request = sends ? snapshot_.request : snapshot_.poll;
-  const int64_t timeout_ms =
-      sends ? kCopyTimeoutMs + std::ssize(request) / kCopyBytesPerMs : kStampTimeoutMs;
-  local_.router->CallLeader(shard, Method::kSharedCopy, request, timeout_ms,
-                            [this, shard, sends](const Result<std::string>& reply) {
-                              OnAnswer(shard, sends, DecodeMessage<uint64_t>(reply));
-                            });
+  const auto done = std::bind_front(&Distributor::OnAnswer, this, shard, sends);
+  if (!sends) return local_.router->Call(shard, kCopy, {}, done);
+  const int64_t timeout_ms = kCopyTimeoutMs + std::ssize(snapshot_.state) / kCopyBytesPerMs;
+  local_.router->Call(shard, kCopy.Within(timeout_ms * 1ms), snapshot_, done);
 }
 
 void Distributor::OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version) {

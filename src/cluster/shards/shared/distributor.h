@@ -10,12 +10,20 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "base/status.h"
 #include "cluster/shards/node/local_shard.h"
 #include "commands/core/server_view.h"
 #include "keyspace/slot_states.h"
 
 namespace kiwi::shards {
+
+struct SharedChangeReply {
+  std::string reply;  // Empty if the change was skipped because the client's ACL user has changed.
+  uint64_t version = 0;  // The version on shard 1 after the change.
+
+  static auto Fields(auto& r) { return std::tie(r.reply, r.version); }
+};
 
 // When a client of this node changes ACL users, functions or settings, this class forwards the
 // change to shard 1 and waits until all shards have it. Thread-safe; runs on the caller's thread.
@@ -35,7 +43,6 @@ class ChangeForwarder final : public commands::SharedView {
   // that still lack it, or an empty string.
   std::string AwaitShards(uint64_t version);
   bool AwaitOwnNode(uint64_t version);
-  Result<std::vector<ShardId>> AskLacking(uint64_t version);
 
   const LocalShard local_;
   std::atomic<uint64_t> awaited_version_{0};
@@ -49,7 +56,6 @@ class Distributor {
   explicit Distributor(const LocalShard& local);
 
   Status Start();
-  void Stop() { thread_.Stop(); }
 
  private:
   struct Peer {
@@ -62,15 +68,8 @@ class Distributor {
     bool failing = false;  // True once a warning about failing calls has been logged.
   };
 
-  // The shared state of shard 1, encoded as the request that is sent to the other shards.
-  struct Snapshot {
-    uint64_t version = 0;
-    std::string request;
-    std::string poll;  // The request that only asks for a shard's version.
-  };
-
-  void OnChange(const std::string& request, const Bus::Reply& reply);
-  void OnCopy(const std::string& request, const Bus::Reply& reply);
+  void OnChange(const commands::SharedChange& change, const rpc::Done<SharedChangeReply>& reply);
+  void OnCopy(const SharedCopy& copy, const rpc::Done<uint64_t>& reply);
   std::vector<ShardId> Lacking(uint64_t version) const;
 
   void Tick();
@@ -79,11 +78,11 @@ class Distributor {
   void OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version);
 
   const LocalShard local_;
-  Snapshot snapshot_;  // Distributor's thread only.
+  SharedCopy snapshot_;  // The state that is sent to the other shards. Only for the thread.
   mutable Mutex mu_;
   std::map<ShardId, Peer> peers_ KIWI_GUARDED_BY(mu_);
   size_t state_bytes_ KIWI_GUARDED_BY(mu_) = 0;
-  ServiceThread thread_;
+  runtime::Service thread_{"kiwi-shared", local_.runtime(), runtime::Phase::kBeforeDrain};
 };
 
 }  // namespace kiwi::shards

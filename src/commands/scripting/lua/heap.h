@@ -34,7 +34,6 @@ struct HeapState {
   size_t used = 0;       // bytes in use
   uint64_t hash_seed = 0;
   Stop stop = Stop::kNone;
-  bool surcharges = false;   // whether the prices of keyspace::kCheckedBoundsLevel apply
   int instruction_work = 1;  // the price of each VM instruction
   void* run = nullptr;       // the current call's Run (runtime.h)
   std::array<void*, kClasses> free = {};

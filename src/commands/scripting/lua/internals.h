@@ -131,13 +131,13 @@ inline void Pay(lua_State* L, int64_t work) {
     RaiseStop(L);
 }
 
-// Surcharges for visiting objects that are scattered over the heap. A visit costs more once the
+// Charges for visiting objects that are scattered over the heap. A visit costs more once the
 // heap has outgrown the processor's cache.
-inline void SurchargeVisits(lua_State* L, int64_t visits) {
+inline void PayVisits(lua_State* L, int64_t visits) {
   constexpr size_t kCachedBytes = 4 << 20;
   constexpr int64_t kCacheMissWork = 4;
   if (const HeapState* const heap = FindHeap(L))
-    Surcharge(L, heap->used > kCachedBytes ? kCacheMissWork * visits : visits);
+    Pay(L, heap->used > kCachedBytes ? kCacheMissWork * visits : visits);
 }
 
 // An instruction's price includes passing this many colliding keys, which covers nearly all lookups

@@ -28,10 +28,6 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
-bool HasSurcharges(const Program& program) {
-  return program.feature_level >= keyspace::kCheckedBoundsLevel;
-}
-
 // Returns CallResult::setup_work. Nodes differ in the images that they have cached, so a call pays
 // a share of the load unless it repeats the previous program. A transaction that defeats the cache
 // takes kCallsPerLoad times as long as its charge at worst.
@@ -243,7 +239,6 @@ std::string Interpreter::Compile(const Program& program, int64_t budget,
   // Changing the hash seed is safe here: it affects only long strings, and the fresh image contains
   // none.
   heap.hash_seed = program.hash_seed;
-  heap.surcharges = HasSurcharges(program);
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
   std::string error;
@@ -292,10 +287,11 @@ std::string Interpreter::Compile(const Program& program, int64_t budget,
 std::string Interpreter::Load(const Program& program, std::vector<Function>* functions,
                               int64_t* work) {
   if (L_ == nullptr) return "ERR no memory for an interpreter";
-  // A library that is loaded again for a call may have been accepted without surcharges, so it gets
-  // room for them. The limit affects neither the image nor the work of a load that succeeds.
+  // A library that is loaded again for a call must not fail, although it may have been accepted
+  // with another hash seed or at older prices. The limit affects neither the image nor the work of
+  // a load that succeeds.
   constexpr int64_t kReloadBudget = 16 * kLoadBudget;
-  const bool has_room = program.library && functions == nullptr && HasSurcharges(program);
+  const bool has_room = program.library && functions == nullptr;
   std::vector<Function> registered;
   if (functions == nullptr) functions = &registered;
   int64_t uncounted = 0;
@@ -333,7 +329,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   const Image* const image = Find(program, &error, &load_work);
   if (image == nullptr) {
     reply.Error(error);
-    return {.compiled = false, .setup_work = HasSurcharges(program) ? load_work : 0};
+    return {.compiled = false, .setup_work = load_work};
   }
   heap_.Restore(image->bytes);
   HeapState& heap = heap_.state();
@@ -364,7 +360,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   const CallResult result{
       .stop = heap.budget < 0 && heap.stop == Stop::kNone ? Stop::kBudget : heap.stop,
       .work = call.budget - heap.budget,
-      .setup_work = heap.surcharges ? SetupWork(call, image->load_work, image->bytes.size()) : 0,
+      .setup_work = SetupWork(call, image->load_work, image->bytes.size()),
       .heap_bytes = heap_.peak_bytes()};
   heap.run = nullptr;
   if (result.stop != Stop::kNone) {

@@ -18,7 +18,6 @@
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
-#include "keyspace/feature_level.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -34,7 +33,6 @@ struct Program {
   // The seed for hashing long strings, which determines their order in tables. Must be the same on
   // all nodes.
   uint64_t hash_seed = 0;
-  uint64_t feature_level = keyspace::kNewestFeatureLevel;  // decides the prices
 };
 
 struct ScriptCall {
@@ -89,10 +87,8 @@ class Interpreter {
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
-  using ImageKey = std::tuple<uint64_t, uint64_t, uint64_t>;
-  static ImageKey KeyOf(const Program& program) {
-    return {program.id, program.hash_seed, program.feature_level};
-  }
+  using ImageKey = std::tuple<uint64_t, uint64_t>;
+  static ImageKey KeyOf(const Program& program) { return {program.id, program.hash_seed}; }
   struct Image {
     ImageKey key;
     std::string bytes;

@@ -144,7 +144,7 @@ int64_t Encoder::ArrayLength() {
 }
 
 void Encoder::Table(int depth) {
-  SurchargeNesting(L_, depth);
+  ChargeNesting(L_, depth);
   if (depth > options_.encode_depth_max) {
     luaL_error(L_, "Cannot serialise, excessive nesting (%d)", depth);
   }
@@ -275,7 +275,7 @@ class Decoder {
   void Object(int depth);
   void Array(int depth);
   void CheckDepth(int depth) {
-    SurchargeNesting(L_, depth);
+    ChargeNesting(L_, depth);
     if (depth > options_.decode_depth_max) {
       luaL_error(L_, "Found too many nested data structures (%d) at character %d", depth,
                  static_cast<int>(begin_) + 1);

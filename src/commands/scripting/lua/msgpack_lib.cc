@@ -191,7 +191,7 @@ class Reader {
 };
 
 void Reader::Array(uint64_t size) {
-  SurchargeNesting(L_, ++depth_);
+  ChargeNesting(L_, ++depth_);
   lua_newtable(L_);
   for (uint64_t i = 1; i <= size; ++i) {
     Value();
@@ -201,7 +201,7 @@ void Reader::Array(uint64_t size) {
 }
 
 void Reader::Map(uint64_t size) {
-  SurchargeNesting(L_, ++depth_);
+  ChargeNesting(L_, ++depth_);
   lua_newtable(L_);
   for (uint64_t i = 0; i < size; ++i) {
     Value();

@@ -25,11 +25,6 @@ namespace kiwi::lua {
 RunningState::RunningState(lua_State* L) : outer_(std::exchange(overrides::t_running, L)) {}
 RunningState::~RunningState() { overrides::t_running = outer_; }
 
-void Surcharge(lua_State* L, int64_t work) {
-  const HeapState* const heap = overrides::FindHeap(L);
-  if (heap != nullptr && heap->surcharges) overrides::Pay(L, work);
-}
-
 namespace overrides {
 
 // Lua's original functions.
@@ -177,7 +172,7 @@ void ReadToken(Lexer* lexer) {
   int64_t locals = 0;
   for (const ParsedFunction* at = lexer->function; at != nullptr; at = at->enclosing)
     locals += at->active_locals;
-  if (locals > kFreeLocalsMax) Surcharge(lexer->state, locals / 4);
+  if (locals > kFreeLocalsMax) Pay(lexer->state, locals / 4);
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
 }
@@ -187,7 +182,7 @@ void ReadToken(Lexer* lexer) {
 Prototype* Parse(lua_State* L, void* input, void* buffer, const char* name) {
   constexpr int kRegistersPerUnit = 24;
   Prototype* const function = LuaParse(L, input, buffer, name);
-  if (HeapState* const heap = FindHeap(L); heap != nullptr && heap->surcharges) {
+  if (HeapState* const heap = FindHeap(L)) {
     heap->instruction_work =
         std::max(heap->instruction_work, 1 + WidestInstruction(*function) / kRegistersPerUnit);
   }
@@ -197,13 +192,13 @@ Prototype* Parse(lua_State* L, void* input, void* buffer, const char* name) {
 // Charges for naming a variable in an error message. Lua searches the function's local variables,
 // and then all of its code up to `position`.
 const char* NameLocal(const Prototype* function, int local, int position) {
-  Surcharge(t_running, function->local_count / 4 + position);
+  Pay(t_running, function->local_count / 4 + position);
   return LuaNameLocal(function, local, position);
 }
 
 // Charges for walking up the call stack, as error(text, level) does.
 int FindCall(lua_State* L, int level, lua_Debug* call) {
-  Surcharge(L, std::clamp(level, 0, StateOf(L).call_count));
+  Pay(L, std::clamp(level, 0, StateOf(L).call_count));
   return LuaFindCall(L, level, call);
 }
 
@@ -212,7 +207,7 @@ int FindCall(lua_State* L, int level, lua_Debug* call) {
 // of tables.
 void CollectStep(lua_State* L) {
   constexpr int64_t kStepVisits = 32;
-  SurchargeVisits(L, kStepVisits);
+  PayVisits(L, kStepVisits);
   LuaCollectStep(L);
 }
 
@@ -245,10 +240,10 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   for (; string != nullptr; string = string->next, ++passed) {
     if (string->hash != hash) continue;
     if (std::string_view(string->bytes(), string->size) == text) break;
-    Surcharge(L, length_work);
+    Pay(L, length_work);
   }
   Pay(L, passed + length_work);
-  if (passed > kFreeCollisionsMax) SurchargeVisits(L, passed);
+  if (passed > kFreeCollisionsMax) PayVisits(L, passed);
   if (string != nullptr) {
     // If the string is marked with the previous collection cycle's white, it is garbage that has
     // not been freed yet. Flip its color to revive it.
@@ -306,7 +301,7 @@ int ParseNumber(const char* text, lua_Number* number) {
   Pay(t_running, static_cast<int64_t>(std::strlen(text) / 4));
   const int parsed = LuaParseNumber(text, number);
   const bool has_exponent = std::isfinite(*number) && *number != 0;
-  Surcharge(t_running, kParseWork + (has_exponent ? std::abs(std::ilogb(*number)) / 32 : 0));
+  Pay(t_running, kParseWork + (has_exponent ? std::abs(std::ilogb(*number)) / 32 : 0));
   return parsed;
 }
 

@@ -68,14 +68,11 @@ class HeldBuffer {
 [[noreturn]] void RaiseStop(lua_State* L);
 // Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
-// Works like Charge, for work that is free at feature level 1 (HeapState::surcharges). Does nothing
-// if `L` is null.
-void Surcharge(lua_State* L, int64_t work);
-// Surcharges a recursive encoder or decoder for a container at `depth`. An error would have to
+// Charges a recursive encoder or decoder for a container at `depth`. An error would have to
 // unwind each level, which takes far longer than entering it.
-inline void SurchargeNesting(lua_State* L, int depth) {
+inline void ChargeNesting(lua_State* L, int depth) {
   constexpr int kFreeDepthMax = 16;
-  if (depth > kFreeDepthMax) Surcharge(L, kUnwindWork);
+  if (depth > kFreeDepthMax) Charge(L, kUnwindWork);
 }
 // Returns an upper bound for the work of compiling the text.
 int64_t CompileWork(std::string_view text);
@@ -86,7 +83,7 @@ int64_t CompileWork(std::string_view text);
 inline int PassStop(lua_State* L, int status) {
   // An error handler that keeps failing overflows the C stack. Lua then unwinds that stack without
   // passing through overrides.cc, which charges for all other errors.
-  if (status == LUA_ERRERR && HeapOf(L).surcharges) [[unlikely]]
+  if (status == LUA_ERRERR) [[unlikely]]
     HeapOf(L).budget -= kUnwindWork * LUAI_MAXCCALLS;
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);

@@ -441,7 +441,7 @@ int FormatString(lua_State* L) {
       const auto bytes = static_cast<int64_t>(out.size() - before);
       Charge(L, kNumberTextWork + bytes / 2);
       // Digits beyond the precision of a double need arithmetic on long integers.
-      if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Surcharge(L, 4 * bytes);
+      if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Charge(L, 4 * bytes);
       if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
     }
     format.remove_prefix(1);

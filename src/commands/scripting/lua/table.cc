@@ -140,7 +140,7 @@ bool IsSameKey(const Value& left, const Value& right) {
 
 // Returns `found`. Callers end with this call, so that their usual path needs no stack frame.
 [[gnu::noinline]] Value* ChargeCollisions(int64_t collisions, Value* found) {
-  SurchargeVisits(t_running, collisions);
+  PayVisits(t_running, collisions);
   return found;
 }
 
@@ -263,8 +263,8 @@ struct KeyCensus {
 [[gnu::noinline]] void Rehash(lua_State* L, Table* table, const Value& new_key) {
   // A full table in which keys come and go is rehashed at every insertion. The charge comes first,
   // because a script can catch a failure to allocate, and try again.
-  Surcharge(L, table->array_size / 4);
-  SurchargeVisits(L, 2 * static_cast<int64_t>(NodeCount(*table)));
+  Pay(L, table->array_size / 4);
+  PayVisits(L, 2 * static_cast<int64_t>(NodeCount(*table)));
   KeyCensus census;
   census.AddArray(*table);
   for (const Node& node : std::span(table->nodes, NodeCount(*table))) {
@@ -333,14 +333,6 @@ Node* ResolveCollision(const Table& table, Node* main, Node* spare) {
     LuaMarkAgain(L, table);
   }
   return &node->value;
-}
-
-// Calls Insert. If that replaces the hash part, charges for the array part, which a rehash scans.
-Value* InsertAndCharge(lua_State* L, Table* table, const Value& key) {
-  const Node* const nodes = table->nodes;
-  Value* const value = Insert(L, table, key);
-  if (table->nodes != nodes) Owe(L, table->array_size / 4);
-  return value;
 }
 
 // --- traversals ---
@@ -422,10 +414,8 @@ int BisectForBorder(size_t present, size_t absent, Predicate has) {
     border = BisectForBorder(present, absent, has);
   } else {
     while (has(border + 1)) ++border;
-    // The condition keeps the charge of version 0.9.
-    if (border >= table->array_size) Pay(t_running, border);
   }
-  if (probes > 1) Surcharge(t_running, kProbeWork * probes);
+  if (probes > 1) Pay(t_running, kProbeWork * probes);
   return border;
 }
 
@@ -471,17 +461,16 @@ Value* GetField(Table* table, String* name) { return FindString(*table, name); }
 Value* Set(lua_State* L, Table* table, const Value* key) {
   table->absent_metamethods = 0;
   Value* const value = Get(table, key);
-  return value != &lua_missing ? value : InsertAndCharge(L, table, *key);
+  return value != &lua_missing ? value : Insert(L, table, *key);
 }
 
 Value* SetAt(lua_State* L, Table* table, int index) {
   Value* const value = GetAt(table, index);
-  return value != &lua_missing ? value : InsertAndCharge(L, table, NumberValue(index));
+  return value != &lua_missing ? value : Insert(L, table, NumberValue(index));
 }
 
 Value* SetField(lua_State* L, Table* table, String* name) {
   Value* const value = GetField(table, name);
-  // Insert, unlike InsertAndCharge, keeps the charge of version 0.9.
   return value != &lua_missing ? value : Insert(L, table, {.pointer = name, .type = LUA_TSTRING});
 }
 
@@ -507,7 +496,7 @@ int Length(Table* table) {
     return HasNodes(*table) ? FindBorderInNodes(table) : size;
   const int border = BisectForBorder(
       0, size, [array = table->array](size_t index) { return !IsNil(array[index - 1]); });
-  if (size > kFreeSearchSizeMax) Surcharge(t_running, CeilLog2(size) / 2);
+  if (size > kFreeSearchSizeMax) Pay(t_running, CeilLog2(size) / 2);
   return border;
 }
 

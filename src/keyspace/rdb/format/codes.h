@@ -7,10 +7,10 @@
 
 namespace kiwi::rdb {
 
-inline constexpr uint16_t kVersion = 10;            // Redis 7.0, which Kiwi writes
-inline constexpr uint16_t kStream3Version = 11;     // Redis 7.2
-inline constexpr uint16_t kStream5Version = 14;     // Redis 8.8
-inline constexpr uint16_t kPayloadVersionMax = 14;  // Redis 8.8, the newest that RESTORE accepts
+inline constexpr uint16_t kVersion = 10;             // Redis 7.0, which Kiwi writes
+inline constexpr uint16_t kStream3Version = 11;      // Redis 7.2
+inline constexpr uint16_t kStream5Version = 14;      // Redis 8.8
+inline constexpr uint16_t kNewestRedisVersion = 14;  // Redis 8.8, whose types Kiwi all knows
 // The RDB version that Valkey 9 uses. Kiwi reads this version, and writes it for hashes with
 // expiring fields.
 inline constexpr uint16_t kValkeyVersion = 80;

@@ -204,6 +204,15 @@ uint16_t StatedVersion(std::string_view payload) {
   return version;
 }
 
+// A new version only adds types. But after kStream3, Redis and Valkey have each numbered their own,
+// so a future one of either may reuse a code of the other.
+bool KnowsTypeIn(uint16_t version, std::string_view body) {
+  if (version <= kNewestRedisVersion || version == kValkeyVersion || body.empty()) return true;
+  const TypeCode code{static_cast<uint8_t>(body.front())};
+  const bool of_redis = code > TypeCode::kHashValkeyExpiry && code <= TypeCode::kArray;
+  return version > kValkeyVersion ? !of_redis : code != TypeCode::kHashValkeyExpiry;
+}
+
 }  // namespace
 
 std::string SealPayload(std::string body) {
@@ -215,8 +224,7 @@ std::string SealPayload(std::string body) {
 std::optional<std::string_view> OpenPayload(std::string_view payload) {
   if (payload.size() < kFooterBytes) return std::nullopt;
   const std::string_view body = payload.substr(0, payload.size() - kFooterBytes);
-  const uint16_t version = StatedVersion(payload);
-  if (version > kPayloadVersionMax && version != kValkeyVersion) return std::nullopt;
+  if (!KnowsTypeIn(StatedVersion(payload), body)) return std::nullopt;
   uint64_t checksum = 0;
   std::string_view stored = payload.substr(payload.size() - sizeof(checksum));
   GetFixed(&stored, &checksum);

@@ -12,7 +12,6 @@
 
 #include <algorithm>
 #include <atomic>
-#include <chrono>
 #include <cstdarg>
 #include <cstdint>
 #include <cstdlib>
@@ -21,12 +20,12 @@
 #include <memory>
 #include <string>
 #include <string_view>
-#include <thread>
 #include <utility>
 #include <vector>
 
 #include "base/coding.h"
 #include "base/mutex.h"
+#include "base/runtime/runtime.h"
 #include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
 #include "storage/kv/bounded_iterator.h"
@@ -365,10 +364,11 @@ class CompactionEnv final : public leveldb::EnvWrapper {
   // step is queued, so this watches the thread that is in CompactRange: that thread wakes when a
   // piece of work ends, queues the next step, and goes back to sleep.
   void AwaitManualStep() const {
-    for (pid_t thread = compacting_thread_; thread != 0 && IsThreadBusy(thread);
-         thread = compacting_thread_) {
-      std::this_thread::sleep_for(std::chrono::microseconds(100));
-    }
+    const auto queued = [this] {
+      const pid_t thread = compacting_thread_;
+      return thread == 0 || !IsThreadBusy(thread);
+    };
+    runtime::System().Never().Poll(queued, {100us, 100us});
   }
 
   void NoteNewFile(const std::string& path) {

@@ -26,6 +26,8 @@
 namespace kiwi::storage {
 namespace {
 
+constexpr int kBackgroundJobs = 2;  // Concurrent flushes and compactions.
+
 // Returns the path of the first table in the directory that cannot be opened or fails its checksum,
 // or an empty string. Reads every table, so call it only after an error.
 std::string FindDamagedTable(const rocksdb::Options& options, const DiskFiles& files) {
@@ -261,7 +263,7 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   // that Kiwi keeps for when the disk fills up.
   native.allow_fallocate = false;
   native.max_open_files = options.max_open_files;
-  native.max_background_jobs = options.background_threads;
+  native.max_background_jobs = kBackgroundJobs;
   native.info_log = std::make_shared<LogForwarder>();
   native.listeners.push_back(std::make_shared<StopOnError>());
   native.max_bgerror_resume_count = 0;

@@ -208,9 +208,9 @@ class FaultDirectory final : public rocksdb::FSDirectory {
   std::string path_;
 };
 
-class FaultFiles final : public rocksdb::FileSystemWrapper {
+class RocksFaultFiles final : public rocksdb::FileSystemWrapper {
  public:
-  explicit FaultFiles(FaultInjectionFs* fault_fs)
+  explicit RocksFaultFiles(FaultInjectionFs* fault_fs)
       : FileSystemWrapper(rocksdb::FileSystem::Default()),
         fault_fs_(fault_fs),
         session_(fault_fs->session()) {}
@@ -338,7 +338,7 @@ class FaultFiles final : public rocksdb::FileSystemWrapper {
 }  // namespace
 
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs) {
-  return std::make_shared<FaultFiles>(fault_fs);
+  return std::make_shared<RocksFaultFiles>(fault_fs);
 }
 
 }  // namespace kiwi::storage

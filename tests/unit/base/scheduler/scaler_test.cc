@@ -257,6 +257,18 @@ TEST(ScalerTrace, RevertsFailedGrowthAndWaits) {
   EXPECT_LT(sim.thread_ms, 62'000);
 }
 
+TEST(ScalerTrace, GrowsWhileEveryWorkerIsBlocked) {
+  const ScalerOptions options = TestScalerOptions();
+  Scaler scaler(options);
+  Observation o = Calm();
+  for (o.now_ms = 0; o.now_ms < 5000; o.now_ms += options.interval_ms) {
+    o.storage_stalled_ms = o.now_ms;
+    o.response_us = o.now_ms * 1000;
+    o.storage_threads = scaler.Evaluate(o).storage_threads;
+  }
+  EXPECT_EQ(o.storage_threads, options.storage.max);
+}
+
 TEST(ScalerTrace, RequiresGainInProportionToGrowth) {
   const auto threads_with_ceiling = [](double ceiling) {
     Simulation sim;

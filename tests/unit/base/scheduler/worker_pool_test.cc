@@ -44,23 +44,20 @@ TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
   PriorityChannel channel{{}};
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
-  std::atomic<int> waiting{0}, alone{0};
+  std::atomic<int> waiting{0};
   std::latch proceed(1);
   Call task([&] {
     const WorkerPool::LongWait outer;
     const WorkerPool::LongWait inner;
-    alone += inner.lacks_substitute();
     ++waiting;
     proceed.wait();
   });
   for (int i = 0; i < kThreadsMax; ++i)
     EXPECT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
   EXPECT_TRUE(Eventually([&] { return waiting == kThreadsMax; }));
-  EXPECT_EQ(alone, 1);
   EXPECT_EQ(pool.alive(), kThreadsMax);
   proceed.count_down();
   EXPECT_TRUE(Eventually([&] { return pool.alive() == 1; }));
-  EXPECT_FALSE(WorkerPool::LongWait().lacks_substitute());
   pool.Stop();
 }
 

@@ -21,16 +21,10 @@ class AutomaticJobTest : public ::testing::Test, public identity::Nodes {
  public:
   uint64_t operator()() { return random_.Next(); }
 
-  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
-                                            const identity::Request& request) override {
-    std::vector<Result<std::string>> replies;
-    replies.reserve(addresses.size());
-    for (const Address& address : addresses) {
-      const identity::NodeView& view = views_.at(address);
-      replies.emplace_back(std::holds_alternative<identity::Hello>(request) ? Encode(view)
-                                                                            : Encode(view.peers));
-    }
-    return replies;
+  void Send(const Address& to, const rpc::Spec& method, std::string /*request*/,
+            rpc::Done<std::string> done) override {
+    const identity::NodeView& view = views_.at(to);
+    done(method.name == identity::kHello.name ? Encode(view) : Encode(view.peers));
   }
 
  protected:

@@ -95,25 +95,6 @@ TEST(AclRules, NamesOfCommandsAreChecked) {
   EXPECT_EQ(CommandRules(user.selectors[0]), std::vector<std::string>{"-@all"});
 }
 
-// Version 0.9 had RAFT.BACKUP, so its stored users and ACL files may name that command.
-TEST(AclRules, RulesMayNameADeletedCommand) {
-  const std::vector<std::string> rules = {"+raft.backup", "+raft.backup|monday", "+ping"};
-  AclUserRules decoded;
-  ASSERT_TRUE(DecodeUser(EncodeUser(UserOf(rules)), &decoded).ok());
-  EXPECT_EQ(decoded, UserOf(rules));
-  EXPECT_EQ(Refused(rules, {"PING"}), "");
-  EXPECT_EQ(Refused(rules, {"RAFT.FETCH_BACKUP", "0"}), "command raft.fetch_backup");
-}
-
-// A denial that was written for version 0.9 must not turn into a permission.
-TEST(AclRules, RulesFollowARenamedCommand) {
-  const std::vector<std::string> rules = {"+@all", "-raft.snapshot", "-raft.void"};
-  EXPECT_EQ(Refused(rules, {"RAFT.CHECKPOINT"}), "command raft.checkpoint");
-  EXPECT_EQ(Refused(rules, {"RAFT.SKIP_POISON", "1:0"}), "command raft.skip_poison");
-  EXPECT_EQ(Commands(rules), "+@all -raft.snapshot -raft.void");
-  EXPECT_EQ(Refused({"+raft.snapshot"}, {"RAFT.CHECKPOINT"}), "");
-}
-
 TEST(AclRules, RepeatedRulesDoNotPileUp) {
   AclUserRules user = NewUser({});
   for (int i = 0; i < 100; ++i) {
@@ -138,6 +119,14 @@ TEST(AclRules, RecordsRoundTrip) {
   }
   AclUserRules newer;
   EXPECT_EQ(DecodeUser("\x02", &newer).code(), StatusCode::kSerialization);
+}
+
+TEST(AclRules, RulesOfAnOldBackupKeepTheirMeaning) {
+  AclUserRules old = UserOf({"on"});
+  old.selectors[0].commands = {"+@all", "-raft.void", "-raft.snapshot"};
+  AclUserRules read;
+  ASSERT_TRUE(DecodeUser(EncodeUser(old), &read).ok());
+  EXPECT_EQ(read, UserOf({"on", "+@all", "-raft.skip_poison", "-raft.checkpoint"}));
 }
 
 // --- permissions ---

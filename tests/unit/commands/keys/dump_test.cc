@@ -48,8 +48,8 @@ const std::string kStream = FromHex(
     "2a");
 
 // Appends the version and the checksum.
-std::string Sealed(std::string body) {
-  body += FromHex("0a00");
+std::string Sealed(std::string body, uint16_t version = 10) {
+  PutFixed(&body, version);
   PutFixed(&body, Crc64Jones(body));
   return body;
 }
@@ -167,6 +167,16 @@ TEST_F(DumpTest, SmallCollectionsOfOtherVersionsAreRestored) {
   EXPECT_EQ(Run("zrange r 0 -1 withscores"), "[\"b\", \"-inf\", \"a\", \"1.5\", \"c\", \"inf\"]");
   EXPECT_EQ(Restore(kSetListpack), "OK");
   EXPECT_EQ(Run("smismember r a b 7 c"), "[1, 1, 1, 0]");
+}
+
+TEST_F(DumpTest, NewerVersionsAreRestoredIfTheTypeIsUnambiguous) {
+  const std::string hash_of_valkey = FromHex("160101660176ffffffffffffffff");
+  for (const auto& [body, version, accepted] :
+       {std::tuple(FromHex("000176"), 15, true), std::tuple(FromHex("000176"), 81, true),
+        std::tuple(hash_of_valkey, 81, true), std::tuple(hash_of_valkey, 15, false)}) {
+    const std::string payload = Sealed(body, static_cast<uint16_t>(version));
+    EXPECT_EQ(RunArgs({"RESTORE", "k", "0", payload, "REPLACE"}) == "OK", accepted) << version;
+  }
 }
 
 TEST_F(DumpTest, DamagedPayloadsAreRefused) {

@@ -33,8 +33,8 @@ TEST_F(ScriptTest, SelectAndTimeStayWithinACall) {
 
 TEST_F(ScriptTest, RefusesNodeDependentCommands) {
   for (const char* const call :
-       {"'INFO'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'MEMORY', 'USAGE', 'a'",
-        "'EVAL', 'return 1', 0", "'MULTI'", "'_script', 's-x', 0", "'CONFIG', 'GET', 'x'"}) {
+       {"'INFO'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'EVAL', 'return 1', 0", "'MULTI'",
+        "'_script', 's-x', 0", "'CONFIG', 'GET', 'x'"}) {
     EXPECT_EQ(RunArgs({"EVAL", std::string("return redis.pcall(") + call + ")", "0"}).substr(0, 4),
               "-ERR")
         << call;

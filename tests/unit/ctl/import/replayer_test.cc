@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "backup/redis_commands.h"
 #include "ctl/import/source.h"
 
 namespace kiwi::ctl {
@@ -17,7 +18,7 @@ TEST(CommandReader, ParsesCommandsSplitAtAnyByte) {
   const std::string stream =
       "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n$4\r\n\r\n\r\n\r\n";
   for (size_t piece = 1; piece <= stream.size(); ++piece) {
-    CommandReader reader;
+    backup::CommandReader reader;
     std::vector<Args> commands;
     for (size_t at = 0; at < stream.size(); at += piece) {
       reader.Feed(std::string_view(stream).substr(at, piece));
@@ -31,7 +32,7 @@ TEST(CommandReader, ParsesCommandsSplitAtAnyByte) {
 TEST(CommandReader, RejectsMalformedCommands) {
   for (const char* bytes : {"PING\r\n", "*0\r\n", "*x\r\n", "*1\r\n:1\r\n", "*1\r\n$-1\r\n",
                             "*99999999999\r\n", "*1111111111111111111111111111111111111"}) {
-    CommandReader reader;
+    backup::CommandReader reader;
     reader.Feed(bytes);
     Args args;
     EXPECT_FALSE(reader.Next(&args).ok()) << bytes;
@@ -40,7 +41,7 @@ TEST(CommandReader, RejectsMalformedCommands) {
 
 TEST(TranslateCommand, ClampsTheLowestCountOfLrem) {
   Args command = {"LREM", "k", "-9223372036854775808", "v"};
-  EXPECT_TRUE(TranslateCommand(&command));
+  EXPECT_TRUE(backup::TranslateCommand(&command));
   EXPECT_EQ(command, (Args{"LREM", "k", "-9223372036854775807", "v"}));
 }
 

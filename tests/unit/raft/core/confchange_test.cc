@@ -144,6 +144,7 @@ ConfChange Record(ConfChangeType type, NodeId node, uint64_t feature_level) {
 }
 
 TEST(ConfChangeTest, FeatureLevelIsMinimumAndNeverFalls) {
+  constexpr uint64_t kNext = kBaseFeatureLevel + 1;
   Membership conf = Voters({1, 2});
   const auto change = [&conf](const ConfChange& c) {
     const auto next = NextMembership(conf, c);
@@ -151,17 +152,17 @@ TEST(ConfChangeTest, FeatureLevelIsMinimumAndNeverFalls) {
     return next.ok();
   };
   EXPECT_EQ(conf.FeatureLevel(), kBaseFeatureLevel) << "nobody has said more";
-  EXPECT_TRUE(change(Record(ConfChangeType::kUpdate, 1, 3)));
+  EXPECT_TRUE(change(Record(ConfChangeType::kUpdate, 1, kNext + 1)));
   EXPECT_EQ(conf.FeatureLevel(), kBaseFeatureLevel) << "the other has not";
-  EXPECT_TRUE(change(Record(ConfChangeType::kUpdate, 2, 2)));
-  EXPECT_EQ(conf.FeatureLevel(), 2u);
-  EXPECT_FALSE(change(Record(ConfChangeType::kUpdate, 2, 1)));
-  EXPECT_FALSE(change(Record(ConfChangeType::kAddLearner, 3, 1)));
+  EXPECT_TRUE(change(Record(ConfChangeType::kUpdate, 2, kNext)));
+  EXPECT_EQ(conf.FeatureLevel(), kNext);
+  EXPECT_FALSE(change(Record(ConfChangeType::kUpdate, 2, kBaseFeatureLevel)));
+  EXPECT_FALSE(change(Record(ConfChangeType::kAddLearner, 3, kBaseFeatureLevel)));
   EXPECT_FALSE(change(Change(kAuto, {{ConfChangeType::kAddLearner, 3}}))) << "of an unknown build";
-  EXPECT_TRUE(change(Record(ConfChangeType::kAddLearner, 3, 2)));
+  EXPECT_TRUE(change(Record(ConfChangeType::kAddLearner, 3, kNext)));
   EXPECT_TRUE(change(Change(kAuto, {{ConfChangeType::kRemove, 2}})));
   EXPECT_TRUE(change(Change(kAuto, {{ConfChangeType::kRemove, 3}})));
-  EXPECT_EQ(conf.FeatureLevel(), 3u);
+  EXPECT_EQ(conf.FeatureLevel(), kNext + 1);
 }
 
 }  // namespace

@@ -17,10 +17,10 @@ namespace {
 using Words = std::vector<std::string>;
 
 const std::map<std::string, int> kTypes = {
-    {"append", 1},   {"append-answer", 2},   {"vote", 3},      {"vote-answer", 4},
-    {"pre-vote", 5}, {"pre-vote-answer", 6}, {"heartbeat", 7}, {"heartbeat-answer", 8},
-    {"snapshot", 9}, {"timeout-now", 10},    {"read", 11},     {"read-answer", 12},
-    {"transfer", 13}};
+    {"append", 1},    {"append-answer", 2},   {"vote", 3},      {"vote-answer", 4},
+    {"pre-vote", 5},  {"pre-vote-answer", 6}, {"heartbeat", 7}, {"heartbeat-answer", 8},
+    {"snapshot", 9},  {"timeout-now", 10},    {"read", 11},     {"read-answer", 12},
+    {"transfer", 13}, {"commit", 17}};
 
 std::string TypeName(MessageType type) {
   for (const auto& [name, number] : kTypes) {

@@ -122,11 +122,11 @@ TEST_F(IdentityTest, MalformedTokenDoesNotDecode) {
       [](JoinToken& t) { t.commands.emplace_back(); },
   };
   const JoinToken good = *Bootstrap(UninitializedNodes(3));
-  EXPECT_TRUE(Decode<Request>(Encode(Request(Adopt{good}))));
+  EXPECT_TRUE(Decode<JoinToken>(Encode(good)));
   for (size_t i = 0; i < faults.size(); ++i) {
     JoinToken bad = good;
     faults[i](bad);
-    EXPECT_FALSE(Decode<Request>(Encode(Request(Adopt{bad})))) << i;
+    EXPECT_FALSE(Decode<JoinToken>(Encode(bad))) << i;
   }
 }
 

@@ -312,6 +312,10 @@ inline Host::Host(TestCluster* group, NodeId id, int64_t leader_wait_ms)
       [this](bool) { Post([](Node& node) { node.ApplyCommitted(MayBlock::kYes); }); });
 }
 
+inline void Receive(Node& node, Message message) {
+  node.driver().Dispatch(node.driver().Step(std::move(message)));
+}
+
 inline void Host::Send(Message message) {
   if (message.type == MessageType::kTimeoutNow && loses_handovers) {
     ++lost_handovers;
@@ -319,7 +323,7 @@ inline void Host::Send(Message message) {
   }
   const NodeId to = message.to;
   auto shared = std::make_shared<Message>(std::move(message));
-  group_->Deliver(id_, to, [shared](Node& node) { node.driver().Step(std::move(*shared)); });
+  group_->Deliver(id_, to, [shared](Node& node) { Receive(node, std::move(*shared)); });
 }
 
 inline Status Host::Forward(NodeId leader, std::string proposals) {
@@ -331,6 +335,7 @@ inline Status Host::Forward(NodeId leader, std::string proposals) {
   }
   group_->Deliver(id_, leader, [from = id_, proposals = std::move(proposals)](Node& node) {
     node.proposer().OnForward(from, proposals);
+    node.WakeLog();
   });
   return {};
 }

@@ -228,7 +228,7 @@ TEST(ClusterTest, JoiningNodeNeedsSnapshotFirst) {
   append.to = 4;
   append.term = 9;
   append.entries = {{.term = 9, .index = 1}};
-  group.node(4).driver().Step(append);
+  Receive(group.node(4), append);
   EXPECT_EQ(group.node(4).GetStatus().last_index, 0u) << "what came before the log is in no entry";
 }
 

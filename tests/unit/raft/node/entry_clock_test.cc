@@ -150,8 +150,7 @@ TEST(EntryClock, FastMemberClockIsCorrected) {
   EntryClock fast(&fast_machine, {});
   leader.BeginLeading();
   for (int i = 0; i < 1000; ++i) {
-    leader.Heard(leader.WallUs());
-    fast.Heard(leader.WallUs());
+    fast.Heard(leader.Announce());
     leader_machine.AdvanceMs(100);
     fast_machine.AdvanceMs(109);
   }
@@ -165,11 +164,17 @@ class FineClock final : public Clock {
  public:
   int64_t WallMs() override { return WallUs() / 1000; }
   int64_t WallUs() override { return now_us_; }
-  int64_t MonotonicNs() override { return now_us_ * 1000; }
+  int64_t MonotonicNs() override {
+    now_us_ += delay_us_;
+    return now_us_ * 1000;
+  }
   void AdvanceUs(int64_t us) { now_us_ += us; }
+  // Lets time pass before each reading of the monotonic clock, as if the thread were interrupted.
+  void SetDelayUs(int64_t us) { delay_us_ = us; }
 
  private:
   int64_t now_us_ = kStartMs * 1000;
+  int64_t delay_us_ = 0;
 };
 
 // With times rounded to milliseconds, PTTL would soon exceed what PEXPIREAT had set.
@@ -179,8 +184,19 @@ TEST(EntryClock, LeaderLosesNoTimeToRounding) {
   leader.BeginLeading();
   for (int i = 0; i < 100; ++i) {
     machine.AdvanceUs(500'999);
-    leader.Heard(leader.WallUs());
+    leader.Announce();
   }
+  EXPECT_EQ(leader.WallUs(), machine.WallUs());
+}
+
+TEST(EntryClock, InterruptedBroadcastDoesNotSetLeaderBack) {
+  FineClock machine;
+  EntryClock leader(&machine, {});
+  leader.BeginLeading();
+  machine.AdvanceUs(500'000);
+  machine.SetDelayUs(20'000);
+  leader.Announce();
+  machine.SetDelayUs(0);
   EXPECT_EQ(leader.WallUs(), machine.WallUs());
 }
 

@@ -36,7 +36,7 @@ std::string Set(const char* key) {
 std::string Forward(const std::vector<Proposal*>& writes, uint64_t run_id = kRunId) {
   std::vector<SequencedProposal> numbered;
   for (Proposal* const write : writes) numbered.push_back({numbered.size() + 1, write});
-  return EncodeForward(run_id, /*term=*/7, numbered);
+  return EncodeForward(run_id, /*term=*/7, /*commit=*/40, numbered);
 }
 
 ForwardAnswer RefusalOf(const std::string& message) {
@@ -74,6 +74,7 @@ TEST(Forwarding, CarriesTraceIds) {
   EXPECT_EQ(read->back()->trace().id, "order-17");
   EXPECT_EQ(read->back()->trace().node, 2u);
   EXPECT_EQ(read->back()->remote_term(), 7u);
+  EXPECT_EQ(read->back()->remote_sender(), (std::pair<NodeId, LogIndex>{2, 40}));
   EXPECT_EQ(read->back()->records(), Set("b"));
   for (RemoteProposal* proposal : *read) proposal->Release();
 

@@ -192,8 +192,11 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         default:
           continue;
       }
-      node_->driver().Step(std::move(answer));
+      Receive(std::move(answer));
     }
+  }
+  void Receive(Message message) {
+    node_->driver().Dispatch(node_->driver().Step(std::move(message)));
   }
   // Makes the peer the leader of a later term.
   void Usurp() {
@@ -202,7 +205,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     heartbeat.from = 2;
     heartbeat.to = 1;
     heartbeat.term = node_->GetStatus().term + 1;
-    node_->driver().Step(std::move(heartbeat));
+    Receive(std::move(heartbeat));
     ASSERT_EQ(node_->leader(), 2u);
   }
   // Fails the log while a write is being copied into an entry.
@@ -274,8 +277,7 @@ TEST_F(NodeLeaderTest, HandoverEndsLocalReadsFirst) {
 TEST_F(NodeLeaderTest, SecondLeaderOfItsTermIsReportedForAWhile) {
   Lead();
   EXPECT_EQ(node_->driver().second_leader(), "");
-  node_->driver().Step(
-      {.type = MessageType::kHeartbeat, .from = 2, .to = 1, .term = node_->GetStatus().term});
+  Receive({.type = MessageType::kHeartbeat, .from = 2, .to = 1, .term = node_->GetStatus().term});
   EXPECT_NE(node_->driver().second_leader(), "");
   EXPECT_TRUE(node_->is_leader());
   clock_.AdvanceMs(6000);

@@ -20,8 +20,8 @@ class ProposalTrackerTest : public ::testing::Test {
   static constexpr NodeId kSelf = 1;
   static constexpr NodeId kPeer = 2;
 
-  void Forward(const std::vector<Proposal*>& proposals) {
-    tracker_.OnForwarded(tracker_.AssignSequences(proposals));
+  void Forward(const std::vector<Proposal*>& proposals, LogIndex commit = 0) {
+    tracker_.OnForwarded(tracker_.AssignSequences(proposals), commit);
   }
 
   ProposalTracker tracker_{kSelf};
@@ -42,8 +42,18 @@ TEST_F(ProposalTrackerTest, ResendKeepsNumbersAndSkipsWritesThatDeclineRetries) 
   EXPECT_THAT(open, ElementsAre(FieldsAre(1U, &a_), FieldsAre(3U, &c_)));
   tracker_.OnResent(open);
   EXPECT_FALSE(tracker_.must_resend());
-  EXPECT_EQ(tracker_.OnRefused(1), nullptr);
-  EXPECT_EQ(tracker_.OnRefused(2), &b_);
+  EXPECT_EQ(tracker_.OnRefused(1, ProposalError::kNotLeader), nullptr);
+  EXPECT_EQ(tracker_.OnRefused(2, ProposalError::kNotLeader), &b_);
+  EXPECT_EQ(tracker_.OnRefused(3, ProposalError::kBehind), &c_);
+}
+
+TEST_F(ProposalTrackerTest, SnapshotEndsOnlyForwardsThatItMayCover) {
+  tracker_.OnLeaderChanged(1, kPeer, 0);
+  Forward({&a_}, /*commit=*/9);
+  Forward({&b_}, /*commit=*/10);
+  tracker_.OnInstallingSnapshot(1, /*index=*/10, &outcomes_);
+  EXPECT_THAT(outcomes_.unknown, ElementsAre(&a_));
+  EXPECT_EQ(tracker_.OnApplying(2), &b_);
 }
 
 TEST_F(ProposalTrackerTest, LostForwardsComeBackOldestFirstAndFreeTheWindow) {

@@ -73,6 +73,7 @@ class FakeMachine final : public StateMachine {
   std::atomic<int> opened{0}, reads{0}, staged{0}, written{0}, refused{0};
   std::atomic<int> readers{0}, stages{0};  // alive
   std::atomic<bool> writes_held{false};
+  std::atomic<bool> reopens_same_file{false};
   std::atomic<bool> finish_fails{false};
   std::atomic<bool> finish_held{false};
 
@@ -82,7 +83,7 @@ class FakeMachine final : public StateMachine {
   Result<std::unique_ptr<SnapshotReader>> OpenSnapshot(size_t) override {
     static std::atomic<uint64_t> ids{1000};
     ++opened;
-    return std::unique_ptr<SnapshotReader>(new Reader(this, ++ids));
+    return std::unique_ptr<SnapshotReader>(new Reader(this, reopens_same_file ? 1 : ++ids));
   }
   Result<std::unique_ptr<SnapshotStage>> StageSnapshot() override {
     if (stages != 0) return Status(StatusCode::kBusy, "one is being staged already");
@@ -263,7 +264,7 @@ class FakeNetwork {
   std::set<std::pair<NodeId, NodeId>> down_ KIWI_GUARDED_BY(mu_);
 };
 
-class FakeWire final : public SnapshotWire {
+class FakeWire final : public ServiceWire {
  public:
   FakeWire(FakeNetwork* network, NodeId self) : network_(network), self_(self) {}
   Status Send(NodeId to, ServiceKind kind, std::string payload) override {

@@ -387,6 +387,17 @@ TEST_F(SnapshotTransferTest, NextAttemptGetsLostFinalAnswer) {
   EXPECT_EQ(peer->host.taken().size(), 1u);
 }
 
+TEST_F(SnapshotTransferTest, SenderThatInsistsReachesTheHostAgain) {
+  auto leader = Node(1);
+  auto peer = Node(2);
+  leader->machine.reopens_same_file = true;
+  for (int attempt = 1; attempt <= 3; ++attempt) {
+    leader->SendTo(2);
+    WaitUntil([&] { return leader->host.reports(2, true) == attempt; }, "the report of success");
+  }
+  EXPECT_EQ(peer->host.taken().size(), 2u);
+}
+
 TEST_F(SnapshotTransferTest, CutsOffSenderThatIgnoresWindow) {
   auto peer = Node(2);
   network_.SetHook([&](Parcel& p) {

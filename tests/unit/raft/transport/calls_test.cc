@@ -12,30 +12,24 @@ namespace {
 class Echo final : public Callee {
  public:
   explicit Echo(std::string name) : name_(std::move(name)) {}
-  void OnCall(CallMessage request, Reply reply) override {
-    reply({name_, request.head + request.body});
+  void OnCall(std::string_view head, std::string body, Reply reply) override {
+    reply({std::string(head) + body, name_});
   }
 
  private:
   const std::string name_;
 };
 
-struct Outcome {
-  Result<CallMessage> reply;
-  bool sent;
-};
-
-Outcome Call(Transport& from, const TestNode& to, CallService service, NodeId peer = kNoNode) {
-  const auto done = std::make_shared<std::promise<Outcome>>();
-  from.calls().Call(
-      {.host = "127.0.0.1",
-       .port = to.options.port,
-       .head = "head ",
-       .body = std::make_shared<const std::string>("body"),
-       .timeout_ms = 30'000,
-       .service = service,
-       .peer = peer},
-      [done](Result<CallMessage> reply, bool sent) { done->set_value({std::move(reply), sent}); });
+CallReply Call(Transport& from, const TestNode& to, CallService service, NodeId peer = kNoNode) {
+  const auto done = std::make_shared<std::promise<CallReply>>();
+  from.calls().Call({.host = "127.0.0.1",
+                     .port = to.options.port,
+                     .head = "head ",
+                     .body = std::make_shared<const std::string>("body"),
+                     .timeout = std::chrono::seconds(30),
+                     .service = service,
+                     .peer = peer},
+                    [done](CallReply reply) { done->set_value(std::move(reply)); });
   return done->get_future().get();
 }
 
@@ -60,29 +54,28 @@ class CallsTest : public ::testing::Test {
 TEST_F(CallsTest, ToolReachesEachServiceOfAnUninitializedNode) {
   node_.transport->calls().SetCallee(CallService::kShards, &shards_);
   node_.Start(/*cluster=*/0);
-  const Outcome outcome = Call(tool_, node_, CallService::kIdentity);
-  ASSERT_TRUE(outcome.reply.ok());
-  EXPECT_EQ(outcome.reply->head, "identity");
-  EXPECT_EQ(outcome.reply->body, "head body");
-  EXPECT_EQ(Call(tool_, node_, CallService::kShards).reply->head, "shards");
+  const CallReply outcome = Call(tool_, node_, CallService::kIdentity);
+  ASSERT_TRUE(outcome.body.ok());
+  EXPECT_EQ(outcome.head, "identity");
+  EXPECT_EQ(*outcome.body, "head body");
+  EXPECT_EQ(Call(tool_, node_, CallService::kShards).head, "shards");
 }
 
 TEST_F(CallsTest, ServiceWithoutCalleeIsRefused) {
   node_.Start();
-  const Outcome outcome = Call(tool_, node_, CallService::kShards);
-  EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
-  EXPECT_FALSE(outcome.sent);
-  EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).reply.ok());
+  const CallReply outcome = Call(tool_, node_, CallService::kShards);
+  EXPECT_EQ(outcome.body.status().code(), StatusCode::kConfig);
+  EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).body.ok());
 }
 
 TEST_F(CallsTest, FullBulkLaneDropsOnlyLargeReplies) {
   static constexpr size_t kSizes[] = {96 << 20, 1 << 20, 10};
   // Answers all calls at once, so that the first reply is still unsent when the others follow.
   struct Burst final : Callee {
-    void OnCall(CallMessage /*request*/, Reply reply) override {
+    void OnCall(std::string_view, std::string, Reply reply) override {
       replies.push_back(std::move(reply));
       if (replies.size() < std::size(kSizes)) return;
-      for (size_t i = 0; i < replies.size(); ++i) replies[i]({"", std::string(kSizes[i], 'x')});
+      for (size_t i = 0; i < replies.size(); ++i) replies[i]({std::string(kSizes[i], 'x')});
     }
     std::vector<Reply> replies;
   };
@@ -94,17 +87,16 @@ TEST_F(CallsTest, FullBulkLaneDropsOnlyLargeReplies) {
   while (codes.size() < std::size(kSizes)) {
     const auto done = std::make_shared<std::promise<StatusCode>>();
     codes.push_back(done->get_future());
-    tool_.calls().Call({.host = "127.0.0.1",
-                        .port = node.options.port,
-                        .body = std::make_shared<const std::string>(),
-                        .bulk = true,
-                        .timeout_ms = 30'000},
-                       [done](const Result<CallMessage>& reply, bool /*sent*/) {
-                         done->set_value(reply.status().code());
-                       });
+    tool_.calls().Call(
+        {.host = "127.0.0.1",
+         .port = node.options.port,
+         .body = std::make_shared<const std::string>(),
+         .bulk = true,
+         .timeout = std::chrono::seconds(30)},
+        [done](const CallReply& reply) { done->set_value(reply.body.status().code()); });
   }
   EXPECT_EQ(codes[0].get(), StatusCode::kOk);
-  EXPECT_EQ(codes[1].get(), StatusCode::kBusy);
+  EXPECT_EQ(codes[1].get(), StatusCode::kUnknownOutcome);
   EXPECT_EQ(codes[2].get(), StatusCode::kOk);
 }
 
@@ -112,9 +104,8 @@ TEST_F(CallsTest, CallerNeedsTheSecret) {
   node_.Start();
   TestNode outsider(9, [](TransportOptions& o) { o.secrets = {"wrong"}; });
   outsider.Start();
-  const Outcome outcome = Call(*outsider.transport, node_, CallService::kIdentity);
-  EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
-  EXPECT_FALSE(outcome.sent);
+  const CallReply outcome = Call(*outsider.transport, node_, CallService::kIdentity);
+  EXPECT_EQ(outcome.body.status().code(), StatusCode::kConfig);
 }
 
 TEST_F(CallsTest, PartitionOnEitherSideCutsCalls) {
@@ -124,11 +115,11 @@ TEST_F(CallsTest, PartitionOnEitherSideCutsCalls) {
   for (TestNode* const told : {&node_, &member}) {
     const uint64_t rule =
         told->faults.Inject({.from = 1, .to = 2, .kind = fault::LinkFaultKind::kPartition});
-    EXPECT_EQ(Call(*member.transport, node_, CallService::kIdentity, 1).reply.status().code(),
+    EXPECT_EQ(Call(*member.transport, node_, CallService::kIdentity, 1).body.status().code(),
               StatusCode::kNetwork);
-    EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).reply.ok());
+    EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).body.ok());
     told->faults.Clear(rule);
-    EXPECT_TRUE(Call(*member.transport, node_, CallService::kIdentity, 1).reply.ok());
+    EXPECT_TRUE(Call(*member.transport, node_, CallService::kIdentity, 1).body.ok());
   }
 }
 

@@ -162,7 +162,8 @@ TEST(Members, CopyOfADiskIsRefusedWhileTheOriginalRuns) {
   EXPECT_EQ(original.stats(1).reconnects, 0u);
 
   original.transport->Stop();
-  EXPECT_TRUE(Eventually([&] { return copy.Up(1); })) << "now it is a member that has moved";
+  EXPECT_TRUE(Eventually([&] { return copy.stats(1).service_connected; }))
+      << "now it is a member that has moved";
 }
 
 TEST(Members, AreIdentifiedByDiskId) {

@@ -3,6 +3,7 @@
 #include <atomic>
 #include <set>
 
+#include "net/loop.h"
 #include "unit/raft/transport/transport_test_util.h"
 
 namespace kiwi::raft {
@@ -125,6 +126,105 @@ TEST(Transport, LimitsUnprocessedDataPerPeer) {
   const std::vector<Message> messages = b.recorder.messages();
   EXPECT_EQ(messages[0].type, MessageType::kHeartbeat);
   EXPECT_EQ(messages[1].entries.at(0).bytes().size(), kBytes);
+}
+
+TEST(Transport, StalledDataLoopDelaysAppendsButNoHeartbeats) {
+  TestNode a(1), b(2, [](TransportOptions& o) { o.link_timeout_ms = 600'000; });
+  net::Loop loop({});
+  b.transport->SetDataLoop(&loop);
+  ASSERT_TRUE(loop.Start().ok());
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+  EXPECT_EQ(loop.connection_count(), 0u) << "a data link is no load that a pool could move";
+
+  std::atomic<bool> stalled{false};
+  std::atomic<bool> proceed{false};
+  loop.PostFunction([&] {
+    stalled = true;
+    EXPECT_TRUE(Eventually([&] { return proceed.load(); }));
+  });
+  ASSERT_TRUE(Eventually([&] { return stalled.load(); }));
+  a.transport->Send(Append(1, 2, 1, {"entry"}));
+  a.transport->Send(Heartbeat(1, 2, 1));
+  ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 1; }));
+  EXPECT_EQ(b.recorder.messages()[0].type, MessageType::kHeartbeat);
+  proceed = true;
+  EXPECT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
+  b.transport->Stop();
+}
+
+TEST(Transport, HeartbeatsStopOnceOwnDataLoopHangs) {
+  TestNode a(1, [](TransportOptions& o) {
+    o.link_timeout_ms = 1000;
+    o.ping_interval_ms = 50;
+  });
+  TestNode b(2);
+  net::Loop loop({});
+  a.transport->SetDataLoop(&loop);
+  ASSERT_TRUE(loop.Start().ok());
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+  const auto is_sent = [&] {
+    const uint64_t dropped = a.stats(2).messages_dropped;
+    a.transport->Send(Heartbeat(1, 2, 1));
+    return a.stats(2).messages_dropped == dropped;
+  };
+
+  std::atomic<bool> proceed{false};
+  loop.PostFunction([&] { EXPECT_TRUE(Eventually([&] { return proceed.load(); })); });
+  EXPECT_TRUE(Eventually([&] { return !is_sent(); }));
+  proceed = true;
+  EXPECT_TRUE(Eventually(is_sent));
+  a.transport->Stop();
+}
+
+TEST(Transport, DataLinkCarriesServicesBothWaysAndReportsItsBreak) {
+  TestNode a(1), b(2);
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+  for (const ServiceKind kind : {kRequest, kReply, kChunk}) {
+    ASSERT_TRUE(a.transport->SendService(2, kind | kServiceData, "to b").ok());
+    ASSERT_TRUE(b.transport->SendService(1, kind | kServiceData, "to a").ok());
+  }
+  ASSERT_TRUE(
+      Eventually([&] { return a.recorder.service_count() + b.recorder.service_count() == 6; }));
+
+  const uint64_t rule = b.faults.Inject({1, 2, fault::LinkFaultKind::kPartition});
+  ASSERT_TRUE(Eventually([&] { return a.recorder.data_downs == 1 && b.recorder.data_downs == 1; }));
+  EXPECT_EQ(a.transport->SendService(2, kServiceData, "").code(), StatusCode::kNetwork);
+  b.faults.Clear(rule);
+  EXPECT_TRUE(Eventually([&] { return a.Up(2) && b.Up(1); }));
+}
+
+Message CommitNotice(LogIndex commit, bool awaited) {
+  return {
+      .type = MessageType::kCommit, .to = 2, .term = 1, .commit = commit, .awaits_commit = awaited};
+}
+
+TEST(Transport, AppendSupersedesCommitNoticeThatNobodyAwaits) {
+  TestNode a(1, [](TransportOptions& o) { o.commit_delay_us = 600'000'000; }), b(2);
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+  a.transport->Send(CommitNotice(1, /*awaited=*/false));
+  a.transport->Send(Append(1, 2, 2, {"entry"}));
+  a.transport->Send(CommitNotice(2, /*awaited=*/true));
+  ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
+  EXPECT_EQ(b.recorder.messages()[0].type, MessageType::kAppend);
+  EXPECT_EQ(b.recorder.messages()[1].commit, 2u);
+}
+
+TEST(Transport, SendsDelayedCommitNoticeWithoutAnAppend) {
+  TestNode a(1), b(2);
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+  a.transport->Send(CommitNotice(7, /*awaited=*/false));
+  ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 1; }));
+  EXPECT_EQ(b.recorder.messages()[0].commit, 7u);
 }
 
 TEST(Transport, FullQueueDropsAndReports) {

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <chrono>
 #include <cstring>
 #include <functional>
@@ -50,6 +51,8 @@ class Recorder final : public TransportHandler {
     MutexLock lock(mu_);
     unreachable_.push_back(peer);
   }
+  void OnDataDropped(NodeId peer) override { OnUnreachable(peer); }
+  void OnDataDown(NodeId /*peer*/) override { ++data_downs; }
   void OnService(NodeId from, ServiceKind kind, std::string&& payload) override {
     if (on_service) on_service(from, kind, payload);
     MutexLock lock(mu_);
@@ -111,6 +114,7 @@ class Recorder final : public TransportHandler {
   }
 
   std::function<void(NodeId, ServiceKind, const std::string&)> on_service;  // set before Start
+  std::atomic<int> data_downs{0};
 
  private:
   mutable Mutex mu_;

@@ -86,7 +86,7 @@ TEST_F(GatherTest, CapsTheWaitForAShardThatHangs) {
   Gather gather({.timeout_ms = 86'400'000}, now_ms_, held_);
   Advance(gather, 0);
   EXPECT_LT(calls_[2].timeout_ms, 2 * ShardRequest::kTimeoutMsMax);
-  EXPECT_TRUE(Decode<ShardRequest>(calls_[2].request));
+  EXPECT_TRUE(calls_[2].request.Valid());
 }
 
 TEST_F(GatherTest, OnlyLargeRepliesFailWhenTheNodeHoldsTooMuch) {
@@ -107,7 +107,7 @@ TEST_F(GatherTest, DeletionRepeatsForSlotsThatMovedBetweenItsSteps) {
   Advance(gather, 0);
   Reply(gather, 2, {.slots = high_, .cursor = 7});
   ASSERT_EQ(Advance(gather, 0), 1);
-  EXPECT_EQ(Decode<ShardRequest>(calls_[2].request)->cursor, 7);
+  EXPECT_EQ(calls_[2].request.cursor, 7);
   Reply(gather, 1, {.slots = low_ - moving_});
   now_ms_ += 900;
   Reply(gather, 2, {.slots = high_ | moving_, .cursor = 8});
@@ -115,7 +115,7 @@ TEST_F(GatherTest, DeletionRepeatsForSlotsThatMovedBetweenItsSteps) {
   Reply(gather, 2, {.slots = high_ | moving_});
 
   ASSERT_EQ(Advance(gather, 90), 2);
-  EXPECT_EQ(Decode<ShardRequest>(calls_[2].request)->cursor, 0);
+  EXPECT_EQ(calls_[2].request.cursor, 0);
   Reply(gather, 2, {.slots = high_ | moving_});
   Advance(gather, 0);
   EXPECT_TRUE(gather.outcome() && gather.outcome()->ok());

@@ -1,4 +1,4 @@
-// `make power` tests these functions under power cuts.
+// `make suite NAME=power` tests these functions under power cuts.
 #include "storage/fs/filesystem.h"
 
 #include <gtest/gtest.h>

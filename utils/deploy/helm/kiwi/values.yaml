@@ -52,6 +52,8 @@ clusterDomain: cluster.local
 
 service:
   type: ClusterIP
+  # PreferClose sends clients to a ready pod in their own zone, if there is one. It needs Kubernetes 1.31.
+  trafficDistribution: ""
   annotations: {}
 
 networkPolicy:

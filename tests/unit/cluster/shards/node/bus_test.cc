@@ -19,20 +19,22 @@ namespace {
 
 using ::testing::HasSubstr;
 
-constexpr Method kEcho = Method::kMigrationStep;
-constexpr Method kBulk = Method::kMigrationChunk;
+constexpr TextMethod kEcho{"echo", 60s};
+constexpr TextMethod kBulk{"bulk", 60s, rpc::kBulk};
+constexpr TextMethod kHeld{"held", 60s};
+constexpr TextMethod kOpen{"open", 60s, rpc::kAnyCaller};
 
-void Echo(std::string request, const Bus::Reply& reply) { reply(std::move(request)); }
+std::string Echo(std::string request) { return request; }
 
 struct Tried {
   Result<std::string> result;
   bool maybe_handled;
 };
 
-Tried TryOnce(BusNode& from, const Address& to, Method method = kEcho, int64_t timeout_ms = kLongMs,
+Tried TryOnce(BusNode& from, const Address& to, TextMethod method = kEcho,
               ShardId shard = kNoShard) {
   const auto promise = std::make_shared<std::promise<Tried>>();
-  from.bus.Try(to, shard, method, std::make_shared<const std::string>("hello"), timeout_ms,
+  from.bus.Try({to, shard}, method, std::make_shared<const std::string>("hello"),
                [promise](Result<std::string> result, const Bus::Delivery& delivery) {
                  promise->set_value({std::move(result), delivery.maybe_handled});
                });
@@ -49,22 +51,21 @@ void ExpectNotHandled(const Tried& tried, StatusCode code, const std::string& te
 class BusTest : public ::testing::Test {
  protected:
   void SetUp() override {
-    b_.bus.Handle(kEcho, Echo);
-    b_.bus.Handle(kBulk, Echo);
-    b_.bus.Handle(Method::kSpareState, Echo);
-    b_.bus.Handle(
-        kHeld, [this](const std::string&, Bus::Reply reply) { held_.set_value(std::move(reply)); });
+    b_.bus.Serve(kEcho, Echo);
+    b_.bus.Serve(kBulk, Echo);
+    b_.bus.Serve(kOpen, Echo);
+    b_.bus.Serve(
+        kHeld, [this](const std::string&, TextReply reply) { held_.set_value(std::move(reply)); });
     a_.Start();
     b_.Start();
   }
-  std::future<Result<std::string>> Call(Method method, std::string request) {
+  std::future<Result<std::string>> Call(TextMethod method, std::string request) {
     std::future<Result<std::string>> future;
-    a_.bus.Call(b_.address(), method, std::move(request), kLongMs, Into(&future));
+    a_.bus.Call({b_.address()}, method, std::move(request), Into(&future));
     return future;
   }
 
-  static constexpr Method kHeld = Method::kPublish;
-  std::promise<Bus::Reply> held_;
+  std::promise<TextReply> held_;
   BusNode a_;
   BusNode b_;
 };
@@ -82,7 +83,7 @@ TEST_F(BusTest, KeepsTheOrderOfAMethod) {
   Mutex mu;
   std::vector<int> order;
   for (int i = 0; i < 1000; ++i) {
-    a_.bus.Call(b_.address(), kEcho, std::to_string(i), kLongMs, [&](Result<std::string> reply) {
+    a_.bus.Call({b_.address()}, kEcho, std::to_string(i), [&](Result<std::string> reply) {
       MutexLock lock(mu);
       order.push_back(std::stoi(*reply));
     });
@@ -96,7 +97,7 @@ TEST_F(BusTest, ControlOvertakesBulkWhoseQueueIsBounded) {
   auto huge = Call(kBulk, std::string(128 << 20, 'x'));
   auto more = Call(kBulk, "more");
   std::future<Result<std::string>> overtook;
-  a_.bus.Call(b_.address(), kEcho, "", kLongMs, [&, done = Into(&overtook)](const auto&) {
+  a_.bus.Call({b_.address()}, kEcho, "", [&, done = Into(&overtook)](const auto&) {
     done(std::string(huge.wait_for(std::chrono::seconds(0)) == std::future_status::ready ? "no"
                                                                                          : "yes"));
   });
@@ -112,12 +113,12 @@ TEST_F(BusTest, PassesOnTheErrorOfAHandler) {
   EXPECT_EQ(result.get().status().ToString(), Status(StatusCode::kNoSpace, "full").ToString());
 }
 
-TEST_F(BusTest, RefusesOtherClustersAndUninitializedNodeServesOnlySpareState) {
+TEST_F(BusTest, RefusesOtherClustersAndUninitializedNodeServesOnlyOpenMethods) {
   b_.self.Join(kTestCluster + 1, 1);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another cluster");
   b_.self.Join(0, 1);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "uninitialized");
-  EXPECT_EQ(Shown(Call(Method::kSpareState, "spare").get()), "spare");
+  EXPECT_EQ(Shown(Call(kOpen, "spare").get()), "spare");
 }
 
 TEST_F(BusTest, OldGenerationLearnsOfSuccessorInBothDirections) {
@@ -125,13 +126,29 @@ TEST_F(BusTest, OldGenerationLearnsOfSuccessorInBothDirections) {
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "later recovery");
   EXPECT_EQ(a_.bus.TakeSuccessor(), 7U);
   a_.self.Join(kTestCluster, 3, {{.id = 2, .generation = 9}});
-  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, kLongMs, 2), StatusCode::kConfig, "fenced");
+  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, 2), StatusCode::kConfig, "fenced");
   EXPECT_EQ(b_.bus.TakeSuccessor(), 9U);
 }
 
 TEST_F(BusTest, RefusesOtherShardsAndUnknownMethods) {
-  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, kLongMs, 2), StatusCode::kConfig, "shard 2");
-  ExpectNotHandled(TryOnce(a_, b_.address(), Method{200}), StatusCode::kConfig, "does not know");
+  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, 2), StatusCode::kConfig, "shard 2");
+  ExpectNotHandled(TryOnce(a_, b_.address(), {"other", 60s}), StatusCode::kConfig,
+                   "does not serve");
+}
+
+TEST(Bus, ChecksTheFlagsOfARow) {
+  constexpr TextMethod kCheckedIn{"checked-in", 60s, rpc::kNeedsCheckIn};
+  constexpr TextMethod kLocal{"local", 60s, rpc::kOwnShardOnly};
+  BusNode caller;
+  BusNode callee;
+  callee.bus.Serve(kCheckedIn, Echo);
+  callee.bus.Serve(kLocal, Echo);
+  caller.Start();
+  callee.Start();
+  EXPECT_EQ(Shown(TryOnce(caller, callee.address(), kCheckedIn).result), "Busy");
+  EXPECT_EQ(Shown(TryOnce(caller, callee.address(), kLocal).result), "hello");
+  caller.self.Join(kTestCluster, 2);
+  ExpectNotHandled(TryOnce(caller, callee.address(), kLocal), StatusCode::kConfig, "shard 2");
 }
 
 TEST_F(BusTest, RefusesAWrongSecret) {
@@ -149,8 +166,8 @@ TEST_F(BusTest, NodeWithoutABusRefuses) {
 
 TEST_F(BusTest, TimeoutLeavesOutcomeUnknown) {
   ASSERT_TRUE(Call(kEcho, "").get().ok());
-  const Tried tried = TryOnce(a_, b_.address(), kHeld, /*timeout_ms=*/20);
-  EXPECT_EQ(tried.result.status().code(), StatusCode::kNetwork);
+  const Tried tried = TryOnce(a_, b_.address(), kHeld.Within(20ms));
+  EXPECT_EQ(tried.result.status().code(), StatusCode::kUnknownOutcome);
   EXPECT_TRUE(tried.maybe_handled);
   held_.get_future().get()(std::string("late"));
   EXPECT_EQ(Shown(Call(kEcho, "next").get()), "next");
@@ -158,9 +175,9 @@ TEST_F(BusTest, TimeoutLeavesOutcomeUnknown) {
 
 TEST_F(BusTest, StoppedNodeFailsCallsAtOnce) {
   auto open = Call(kHeld, "");
-  const Bus::Reply reply = held_.get_future().get();
+  const TextReply reply = held_.get_future().get();
   b_.raft.transport->Stop();
-  EXPECT_EQ(open.get().status().code(), StatusCode::kNetwork);
+  EXPECT_EQ(open.get().status().code(), StatusCode::kUnknownOutcome);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kNetwork, "cannot connect");
   ExpectNotHandled(TryOnce(b_, a_.address()), StatusCode::kNetwork, "shutting down");
   reply(std::string("late"));
@@ -170,7 +187,7 @@ TEST_F(BusTest, IsolationCutsCallsBothWays) {
   ASSERT_TRUE(Call(kEcho, "").get().ok());
   for (BusNode* node : {&a_, &b_}) {
     const uint64_t fault = node->raft.faults.Inject({.kind = fault::LinkFaultKind::kPartition});
-    EXPECT_EQ(TryOnce(a_, b_.address(), kEcho, 200).result.status().code(), StatusCode::kNetwork);
+    EXPECT_FALSE(TryOnce(a_, b_.address(), kEcho.Within(200ms)).result.ok());
     node->raft.faults.Clear(fault);
     EXPECT_TRUE(testing::Eventually([&] { return Call(kEcho, "").get().ok(); }));
   }
@@ -180,21 +197,21 @@ TEST_F(BusTest, IsolationCutsCallsBothWays) {
 
 TEST(Bus, NodeCallsItselfAndMayReplyAfterStop) {
   const Address announced = {"kiwi.invalid", 7};
-  Bus::Reply late;
+  TextReply late;
   std::future<Result<std::string>> open;
   {
     BusNode node(1, [&](raft::TransportOptions& o) {
       o.announced_host = announced.host;
       o.announced_port = announced.port;
     });
-    node.bus.Handle(kEcho, Echo);
-    node.bus.Handle(kBulk, [&](const std::string&, Bus::Reply reply) { late = std::move(reply); });
+    node.bus.Serve(kEcho, Echo);
+    node.bus.Serve(kBulk, [&](const std::string&, TextReply reply) { late = std::move(reply); });
     node.Start();
-    node.bus.Call(announced, kBulk, "", kLongMs, Into(&open));
+    node.bus.Call({announced}, kBulk, "", Into(&open));
     EXPECT_EQ(Shown(TryOnce(node, announced).result), "hello");
     EXPECT_EQ(Shown(TryOnce(node, node.address()).result), "hello");
   }
-  EXPECT_EQ(open.get().status().code(), StatusCode::kNetwork);
+  EXPECT_EQ(open.get().status().code(), StatusCode::kUnknownOutcome);
   late(std::string("late"));
 }
 
@@ -204,7 +221,7 @@ TEST(Bus, CallersDoNotDisplaceMembers) {
     o.call_links_max = 4;
   });
   raft::TestNode member(2);
-  callee.bus.Handle(kEcho, Echo);
+  callee.bus.Serve(kEcho, Echo);
   callee.Start();
   member.Start();
   raft::Introduce({&callee.raft, &member});
@@ -224,7 +241,7 @@ TEST(Bus, ClosesIdleConnections) {
     return std::distance(std::filesystem::directory_iterator("/proc/self/fd"), {});
   };
   BusNode node(1, [](raft::TransportOptions& o) { o.call_idle_ms = o.ping_interval_ms = 10; });
-  node.bus.Handle(kEcho, Echo);
+  node.bus.Serve(kEcho, Echo);
   node.Start();
   const auto before = descriptors();
   for (int round = 0; round < 2; ++round) {

@@ -18,7 +18,8 @@
 namespace kiwi::shards {
 
 inline constexpr uint64_t kTestCluster = 5;
-inline constexpr int64_t kLongMs = 60'000;
+using TextMethod = rpc::Method<std::string, std::string>;
+using TextReply = rpc::Done<std::string>;
 
 class FakeSelf final : public Self {
  public:
@@ -41,11 +42,12 @@ class FakeSelf final : public Self {
   }
   std::vector<Address> peers() const override { return {}; }
 
-  void Join(uint64_t cluster_id, ShardId shard, std::vector<ShardInfo> shards = {}) {
+  void Join(uint64_t cluster_id, ShardId shard, std::vector<ShardInfo> shards = {},
+            uint64_t generation = 1) {
     MutexLock lock(mu_);
     state_ = std::make_shared<ShardState>(
         ShardState{.id = shard, .directory = {.shards = std::move(shards)}});
-    group_ = {.cluster_id = cluster_id, .shard = shard, .generation = 1};
+    group_ = {.cluster_id = cluster_id, .shard = shard, .generation = generation};
   }
   void Follow(Leadership leadership) {
     MutexLock lock(mu_);
@@ -74,12 +76,13 @@ struct BusNode {
   raft::TestNode raft;
   FakeSelf self;
   ManualClock clock{0};
-  Bus bus{&raft.transport->calls(), &self};
+  Bus bus{&raft.transport->calls(), &self,
+          [] { return Status(StatusCode::kBusy, "not checked in"); }};
   Router router{&self, &bus, &clock};
 };
 
 // Returns a callback that fulfils `*future`.
-inline Bus::Reply Into(std::future<Result<std::string>>* future) {
+inline TextReply Into(std::future<Result<std::string>>* future) {
   const auto promise = std::make_shared<std::promise<Result<std::string>>>();
   *future = promise->get_future();
   return [promise](Result<std::string> result) { promise->set_value(std::move(result)); };

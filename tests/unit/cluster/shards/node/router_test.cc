@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "cluster/shards/node/bus.h"
+#include "testing/wait.h"
 #include "unit/cluster/shards/node/bus_test_util.h"
 
 namespace kiwi::shards {
@@ -22,7 +23,7 @@ class RouterTest : public ::testing::Test {
     for (BusNode& node : nodes_) node.self.Join(kTestCluster, 2, shards);
   }
   void Serve(BusNode& node) {
-    node.bus.HandleOnLeader(kMethod, [&](const std::string& request, const Bus::Reply& reply) {
+    node.bus.Serve(kMethod, [&](const std::string& request, const TextReply& reply) {
       ++handled_;
       if (request == "fail") return reply(Status(StatusCode::kConfig, "failed"));
       if (request != "hang") reply(request + std::to_string(node.self.id()));
@@ -32,15 +33,15 @@ class RouterTest : public ::testing::Test {
   void Elect(uint64_t id, uint64_t term) {
     for (BusNode& node : nodes_) node.self.Follow({id, term, nodes_[id - 1].address()});
   }
-  Result<std::string> Call(std::string request = "node ", ShardId shard = 2,
-                           int64_t timeout_ms = kLongMs) {
+  Result<std::string> Call(const std::string& request = "node ", ShardId shard = 2,
+                           runtime::Duration timeout = 60s) {
     std::future<Result<std::string>> future;
-    caller_.router.CallLeader(shard, kMethod, std::move(request), timeout_ms, Into(&future));
+    caller_.router.Call(shard, kMethod.Within(timeout), request, Into(&future));
     return future.get();
   }
   uint64_t Leader() const { return caller_.router.LeaderOf(2)->id; }
 
-  static constexpr Method kMethod = Method::kMigrationStep;
+  static constexpr TextMethod kMethod{"test", 60s, rpc::kLeaderOnly};
   std::atomic<int> handled_{0};
   BusNode caller_{9};
   BusNode nodes_[4] = {BusNode(1), BusNode(2), BusNode(3), BusNode(4)};
@@ -74,7 +75,8 @@ TEST_F(RouterTest, FailsWithoutALeader) {
   nodes_[1].self.Follow({1, 1, nodes_[0].address()});
   EXPECT_EQ(Call().status().code(), StatusCode::kNotLeader);
   for (BusNode& node : nodes_) node.raft.transport->Stop();
-  EXPECT_EQ(Call().status().code(), StatusCode::kNetwork);
+  // The outcome is unknown for as long as the caller has not noticed that a connection is closed.
+  EXPECT_TRUE(testing::Eventually([&] { return Call().status().code() == StatusCode::kNetwork; }));
   EXPECT_EQ(handled_, 0);
 }
 
@@ -88,7 +90,7 @@ TEST_F(RouterTest, SkipsTheLeaderOfAnotherShard) {
 TEST_F(RouterTest, NeverRepeatsAHandledRequest) {
   Elect(1, 1);
   EXPECT_EQ(Call("fail").status().message(), "failed");
-  EXPECT_EQ(Call("hang", 2, /*timeout_ms=*/20).status().code(), StatusCode::kNetwork);
+  EXPECT_EQ(Call("hang", 2, 20ms).status().code(), StatusCode::kUnknownOutcome);
   EXPECT_TRUE(testing::Eventually([&] { return handled_ == 2; }));
   // Node 1 still believes that it leads, but the next call begins elsewhere.
   nodes_[1].self.Follow({2, 2, nodes_[1].address()});

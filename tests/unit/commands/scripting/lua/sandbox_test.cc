@@ -6,7 +6,6 @@
 #include <vector>
 
 #include "commands/scripting/lua/interpreter.h"
-#include "keyspace/feature_level.h"
 
 namespace kiwi::lua {
 namespace {
@@ -39,7 +38,7 @@ class SandboxTest : public ::testing::Test {
   std::string Run(std::string_view text, int resp_version = 2) {
     std::string out;
     resp::ReplyWriter reply(&out, resp_version);
-    result_ = interpreter_.Call({.id = ++id_, .text = text, .feature_level = level_},
+    result_ = interpreter_.Call({.id = ++id_, .text = text},
                                 {.name = "sha", .seed = 7, .budget = budget_}, host_, reply);
     return out;
   }
@@ -56,7 +55,6 @@ class SandboxTest : public ::testing::Test {
   EchoHost host_;
   CallResult result_;
   int64_t budget_ = 20'000'000;
-  uint64_t level_ = keyspace::kNewestFeatureLevel;
 };
 uint64_t SandboxTest::id_ = 0;
 
@@ -237,60 +235,51 @@ TEST_F(SandboxTest, NanHasNoSign) {
 TEST_F(SandboxTest, WorkAndMemoryArePinned) {
   struct Pinned {
     const char* script;
-    int64_t work_at_level_1;
     int64_t work;
     size_t heap_bytes;
   };
   constexpr Pinned kPinned[] = {
-      {"return 1", 34, 34, 8000},
-      {"local n = 0 for i = 1, 1e5 do n = n + i % 7 end return n", 300034, 300034, 9856},
-      {"for i = 1, 2e4 do local t = {i, 'x' .. i, function() end} end", 1435056, 1498666, 312768},
-      {"local t = {} for i = 1, 3000 do t[{}] = i end for k in pairs(t) do tostring(k) end", 103786,
-       128839, 1112384},
-      {"local t = {} for i = 1, 999 do t[i] = -i end table.sort(t) return table.concat(t)", 81868,
-       82160, 94240},
-      {"return (string.format('%5d %s', 1, 'ab'):rep(999):gsub('%a+', string.upper))", 28390, 28390,
+      {"return 1", 34, 8000},
+      {"local n = 0 for i = 1, 1e5 do n = n + i % 7 end return n", 300034, 9856},
+      {"for i = 1, 2e4 do local t = {i, 'x' .. i, function() end} end", 1498666, 312768},
+      {"local t = {} for i = 1, 3000 do t[{}] = i end for k in pairs(t) do tostring(k) end", 128839,
+       1112384},
+      {"local t = {} for i = 1, 999 do t[i] = -i end table.sort(t) return table.concat(t)", 82160,
+       94240},
+      {"return (string.format('%5d %s', 1, 'ab'):rep(999):gsub('%a+', string.upper))", 28390,
        29968},
-      {"for i = 1, 50 do local x = i^0.3 + 2^i + math.log(i) end", 100634, 100634, 15984},
-      {"return cmsgpack.pack(cjson.decode(cjson.encode({1, {a = struct.pack('>I4', 7)}})))", 277,
-       283, 15648},
-      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 237705,
-       245444, 50448}};
+      {"for i = 1, 50 do local x = i^0.3 + 2^i + math.log(i) end", 100634, 15984},
+      {"return cmsgpack.pack(cjson.decode(cjson.encode({1, {a = struct.pack('>I4', 7)}})))", 283,
+       15648},
+      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 245444,
+       50448}};
   for (const Pinned& pinned : kPinned) {
-    for (const uint64_t level : {uint64_t{1}, keyspace::kNewestFeatureLevel}) {
-      level_ = level;
-      EXPECT_NE(Run(pinned.script)[0], '-') << pinned.script;
-      EXPECT_EQ(result_.work, level == 1 ? pinned.work_at_level_1 : pinned.work) << pinned.script;
-      EXPECT_EQ(result_.heap_bytes, pinned.heap_bytes) << pinned.script;
-    }
+    EXPECT_NE(Run(pinned.script)[0], '-') << pinned.script;
+    EXPECT_EQ(result_.work, pinned.work) << pinned.script;
+    EXPECT_EQ(result_.heap_bytes, pinned.heap_bytes) << pinned.script;
   }
 }
 
 // A node that has the image must decide like one that has to load the library again.
-TEST_F(SandboxTest, ImagesAreNotSharedBetweenLevels) {
-  Program library{.id = ++id_,
-                  .text =
-                      "#!lua name=l\nredis.register_function('f', function() local t = {} "
-                      "for i = 1, 1000 do t[2^52 + i * 4294967295] = i end end)",
-                  .library = true};
-  const auto call = [&](uint64_t level) {
+TEST_F(SandboxTest, CachedImageCostsAsMuchAsLoading) {
+  const Program library{.id = ++id_,
+                        .text =
+                            "#!lua name=l\nredis.register_function('f', function() local t = {} "
+                            "for i = 1, 1000 do t[2^52 + i * 4294967295] = i end end)",
+                        .library = true};
+  const auto call = [&](bool repeats) {
     std::string out;
     resp::ReplyWriter reply(&out, 2);
-    library.feature_level = level;
-    return interpreter_.Call(library, {.name = "f", .budget = budget_}, host_, reply);
+    return interpreter_.Call(library, {.name = "f", .budget = budget_, .repeats_program = repeats},
+                             host_, reply);
   };
-  const CallResult old = call(1);
-  const CallResult loaded = call(keyspace::kCheckedBoundsLevel);
-  EXPECT_GT(loaded.work, 10 * old.work);
-  EXPECT_EQ(call(1).work, old.work);
-  EXPECT_EQ(old.setup_work, 0);
+  const CallResult loaded = call(false);
+  const CallResult cached = call(false);
   EXPECT_GT(loaded.setup_work, 0);
-  EXPECT_EQ(call(keyspace::kCheckedBoundsLevel).setup_work, loaded.setup_work);
+  EXPECT_EQ(cached.setup_work, loaded.setup_work);
+  EXPECT_EQ(cached.work, loaded.work);
 
-  std::string out;
-  resp::ReplyWriter reply(&out, 2);
-  const CallResult repeated = interpreter_.Call(
-      library, {.name = "f", .budget = budget_, .repeats_program = true}, host_, reply);
+  const CallResult repeated = call(true);
   EXPECT_GT(repeated.setup_work, 0);
   EXPECT_LT(repeated.setup_work, loaded.setup_work);
 }
@@ -378,12 +367,8 @@ TEST_F(SandboxTest, OrdinaryKeysPayLittleForCollisions) {
   for (const std::string key : {"i", "math.random(1e9)", "'prefix:' .. i"}) {
     const std::string script = "local t, n = {}, 0 for i = 1, 2e4 do t[" + key +
                                "] = i end for k in pairs(t) do n = n + t[k] end";
-    level_ = 1;
-    Run(script);
-    const int64_t old_work = result_.work;
-    level_ = keyspace::kCheckedBoundsLevel;
     EXPECT_EQ(Run(script), "$-1\r\n");
-    EXPECT_LT(result_.work, 2 * old_work) << key;
+    EXPECT_LT(result_.work / 20'000, 80) << key;
   }
 }
 

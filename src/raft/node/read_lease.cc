@@ -1,0 +1,84 @@
+#include "raft/node/read_lease.h"
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "raft/core/mutants.h"
+
+namespace kiwi::raft {
+
+bool ReadLease::Unmarked(Stripes stripes, LogIndex applied) const {
+  if (any_.load(std::memory_order_acquire) <= applied) return true;
+  if (stripes == kEveryStripe || every_.load(std::memory_order_acquire) > applied) return false;
+  for (; stripes != 0; stripes &= stripes - 1) {
+    if (marks_[std::countr_zero(stripes)].load(std::memory_order_acquire) > applied) return false;
+  }
+  return true;
+}
+
+int64_t ReadLease::newest_ms() const {
+  return KIWI_MUTANT(kHolderIgnoresClock) ? 0 : newest_ms_.load(std::memory_order_acquire);
+}
+
+void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time) {
+  if (index <= any_.load(std::memory_order_relaxed)) [[unlikely]] {
+    // The log was truncated. The marks of its old end could keep reads waiting for long.
+    for (std::atomic<LogIndex>& mark : marks_) mark = std::min(mark.load(), index);
+    MarkAll(index);
+  }
+  // A new Unix offset changes the absolute expiry time of every key.
+  if (time != EntryTime()) {
+    newest_ms_.store(time.now_ms, std::memory_order_release);
+    if (std::exchange(unix_offset_ms_, time.unix_offset_ms) != time.unix_offset_ms)
+      stripes = kEveryStripe;
+  }
+  if (stripes != kEveryStripe) {
+    for (; stripes != 0; stripes &= stripes - 1)
+      marks_[std::countr_zero(stripes)].store(index, std::memory_order_release);
+  } else if (!KIWI_MUTANT(kHolderIgnoresGlobal)) {
+    every_.store(index, std::memory_order_release);
+  }
+  any_.store(index, std::memory_order_release);
+}
+
+void ReadLease::MarkAll(LogIndex index) {
+  unix_offset_ms_.reset();
+  every_.store(index, std::memory_order_release);
+  any_.store(index, std::memory_order_release);
+}
+
+void ReadLease::OnAnswers(const Ready& ready, int64_t now_ns) {
+  for (const ReadState& state : ready.read_states) {
+    const auto grant = std::ranges::find(grants_, state.token, &Grant::token);
+    if (grant == grants_.end()) continue;
+    if (state.lease_ns == 0) {
+      grants_.erase(grant);
+      continue;
+    }
+    grant->index = state.index;
+    grant->end_ns =
+        (KIWI_MUTANT(kHolderCountsFromAnswer) ? now_ns : grant->asked_ns) + state.lease_ns;
+  }
+  std::erase_if(grants_, [&](const Grant& grant) {
+    return (grant.end_ns != 0 && grant.end_ns <= now_ns) ||
+           std::ranges::count(ready.read_tokens_dropped, grant.token) != 0;
+  });
+}
+
+void ReadLease::Update(const Core& core, LogIndex applied) {
+  int64_t end_ns = end_ns_.load(std::memory_order_relaxed);
+  if (std::exchange(term_, core.term()) != core.term() || !core.MayHoldLease()) {
+    grants_.clear();
+    end_ns = 0;
+  }
+  std::erase_if(grants_, [&](const Grant& grant) {
+    if (grant.end_ns == 0 || (grant.index > applied && !KIWI_MUTANT(kHolderWithoutBarrier)))
+      return false;
+    end_ns = std::max(end_ns, grant.end_ns);
+    return true;
+  });
+  end_ns_.store(end_ns, std::memory_order_release);
+}
+
+}  // namespace kiwi::raft

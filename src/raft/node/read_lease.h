@@ -1,0 +1,65 @@
+// A follower's read lease, which lets it serve linearizable reads without a message.
+//
+// While the lease lasts, the follower's log has every committed entry (core/read_lease.cc). But an
+// entry may be committed, and visible on other nodes, before it is applied here. So each entry
+// marks its stripes before it is acknowledged, and a read is local only if no unapplied entry has
+// marked the stripes of its keys.
+//
+// Times are nanoseconds of this node's monotonic clock.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <optional>
+#include <vector>
+
+#include "raft/core/core.h"
+#include "raft/node/entry_codec.h"
+
+namespace kiwi::raft {
+
+class ReadLease {
+ public:
+  // --- For any thread ---
+  // A read is linearizable if, after its arrival and in this order, end_ns() is read, Unmarked
+  // returns true, and the clock shows less than that end. It must treat the keys that have expired
+  // by newest_ms() as due (keyspace/due_keys.h).
+  int64_t end_ns() const { return end_ns_.load(std::memory_order_acquire); }  // 0 without a lease
+  bool Unmarked(Stripes stripes, LogIndex applied) const;
+  // Returns the timestamp of the newest entry. Applying it may expire the keys of any stripe.
+  int64_t newest_ms() const;
+
+  // --- Under the core's lock ---
+  // Call for each entry that enters the log, before it is acknowledged.
+  void Mark(LogIndex index, Stripes stripes, const EntryTime& time);
+  // Call for a snapshot, and for the end of the log with which the node starts.
+  void MarkAll(LogIndex index);
+  // Notes a call of Core::ReadIndex that wants a lease. `now_ns` must be read before it.
+  void OnAsked(uint64_t token, int64_t now_ns) { grants_.push_back({token, now_ns}); }
+  void OnAnswers(const Ready& ready, int64_t now_ns);
+  // Lets grants take effect, or drops the lease. Call after each change of the core, before its
+  // messages are sent, and when the applied index has risen.
+  void Update(const Core& core, LogIndex applied);
+
+ private:
+  struct Grant {
+    uint64_t token = 0;
+    int64_t asked_ns = 0;
+    int64_t end_ns = 0;  // 0 until the answer
+    LogIndex index = 0;  // The grant takes effect once this is applied.
+  };
+
+  std::atomic<int64_t> end_ns_{0};
+  std::atomic<int64_t> newest_ms_{0};
+  // Each mark is the index of the last entry that concerns: any stripe, every stripe, this stripe.
+  std::atomic<LogIndex> any_{0};
+  std::atomic<LogIndex> every_{0};
+  std::array<std::atomic<LogIndex>, 64> marks_{};
+
+  std::vector<Grant> grants_;
+  Term term_ = 0;
+  std::optional<int64_t> unix_offset_ms_;  // of the newest entry with a timestamp, if known
+};
+
+}  // namespace kiwi::raft

@@ -1,0 +1,116 @@
+#include "request/batch_parser.h"
+
+#include <span>
+#include <string_view>
+#include <vector>
+
+#include "base/log.h"
+#include "base/thresholds.h"
+#include "commands/core/args.h"
+#include "commands/core/renames.h"
+
+namespace kiwi::request {
+
+using commands::Command;
+using commands::CommandTable;
+using scheduler::Priority;
+
+namespace {
+
+// Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
+// body.
+bool IsHttp(std::string_view command) {
+  return commands::EqualsIgnoreCase(command, "post") ||
+         commands::EqualsIgnoreCase(command, "host:");
+}
+
+}  // namespace
+
+bool BatchParser::Parse(net::Connection& connection, Requests& requests) {
+  bool any = ParseInput(connection, requests);
+  while (!any && !failed_ && connection.input().Pull(parser_.bytes_wanted()))
+    any = ParseInput(connection, requests);
+  connection.SetReadHint(parser_.bytes_wanted());
+  return any;
+}
+
+bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
+  const std::string_view input = connection.input().data();
+  if (input.empty()) return false;
+  // The importer is exempt, like a master in Redis: a document or one element cannot be split.
+  const bool imports = state_.import_id() != 0 && state_.import_id() == keyspace_.import_id();
+  const int64_t bulk_max = imports ? keyspace::kStringBytesMax
+                                   : keyspace_.Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
+  // The result can be ignored: if the ACL user was deleted, the batch runner refuses the requests.
+  (void)state_.login.Refresh();
+  const bool authenticated = state_.authenticated();
+  const resp::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
+                                     .authenticated = authenticated};
+  // Until the client has authenticated, parse one request per batch, because an AUTH lifts the
+  // parser limits for the requests after it.
+  const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
+  std::vector<std::string_view>& parsed = requests.parsed_args();
+  const commands::Renames renames = commands::Renames::Local();
+  const uint64_t hash_seed = keyspace_.hash_seed();
+  size_t used = 0;
+  while (requests.size() < max_requests && used < kMaxBatchBytes) {
+    const size_t first = parsed.size();
+    size_t consumed = 0;
+    const auto status = parser_.Next(input.substr(used), limits, &parsed, &consumed);
+    if (status == resp::ParseStatus::kNeedMore) {
+      used += consumed;
+      break;
+    }
+    if (status == resp::ParseStatus::kError) {
+      failed_ = true;
+      break;
+    }
+    used += consumed;
+    if (parsed.size() == first) continue;  // Skip an empty request.
+    const std::span args = std::span(parsed).subspan(first);
+    const Command* command =
+        renames.empty() ? CommandTable::Get().Find(args) : renames.Translate(args);
+    if (command == nullptr && IsHttp(args[0])) {
+      requests.Clear();
+      CloseHttpClient(connection);
+      return false;
+    }
+    if (command != nullptr && command->Is(commands::kInternal)) command = nullptr;
+    const Priority priority = state_.PriorityOf(command);
+    // All requests in a batch must have the same priority, so leave this one for the next batch.
+    if (!requests.empty() && priority != requests.priority()) {
+      parsed.resize(first);
+      used -= consumed;
+      break;
+    }
+    requests.Add(command, first, priority, hash_seed);
+    // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
+    if (command != nullptr && command->spec->ends_batch) break;
+  }
+  connection::ClientRecord::Count(state_.record->input_bytes, used);
+  stats_.Local().Add(Counter::kInputBytes, used);
+  if (used > 0 || !requests.empty()) requests.TakeInput(connection, used);
+  if (failed_) {
+    protocol_error_ = parser_.error();
+    requests.AddProtocolError(protocol_error_);
+    connection.PauseReading();
+  }
+  return !requests.empty();
+}
+
+// Closes a connection that has sent an HTTP request. As in Redis, commands that arrived in the same
+// read are not run.
+void BatchParser::CloseHttpClient(net::Connection& connection) {
+  static LogLimiter limiter(60'000);
+  if (limiter.Due()) {
+    KIWI_LOG(kWarn,
+             "possible attack: a client sent an HTTP request (POST or Host:) to the port for Redis "
+             "clients. A web page may be trying to run commands through somebody's browser. The "
+             "connection was closed client={}",
+             state_.record->endpoint.address);
+  }
+  failed_ = true;
+  connection.Close({StatusCode::kInvalidArgument, "the client speaks HTTP"});
+}
+
+}  // namespace kiwi::request

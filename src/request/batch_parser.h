@@ -1,0 +1,39 @@
+// Turns the input of one connection into the requests of its next batch.
+#pragma once
+
+#include <string>
+
+#include "keyspace/keyspace.h"
+#include "net/connection.h"
+#include "net/resp/request_parser.h"
+#include "request/batch.h"
+#include "request/session_state.h"
+#include "request/stats.h"
+
+namespace kiwi::request {
+
+// Only the connection's loop may use a parser, and only while no batch is in flight.
+class BatchParser {
+ public:
+  // The arguments must outlive the parser.
+  BatchParser(const keyspace::Keyspace* keyspace, SessionState* state, Stats* stats)
+      : keyspace_(*keyspace), state_(*state), stats_(*stats) {}
+
+  // Fills the empty `requests`, and consumes their input. Returns false if there is none to run.
+  bool Parse(net::Connection& connection, Requests& requests);
+  // Returns true once the input has been malformed. Nothing more can be parsed then.
+  bool failed() const { return failed_; }
+
+ private:
+  bool ParseInput(net::Connection& connection, Requests& requests);
+  void CloseHttpClient(net::Connection& connection);
+
+  const keyspace::Keyspace& keyspace_;
+  SessionState& state_;
+  Stats& stats_;
+  resp::RequestParser parser_;
+  std::string protocol_error_;
+  bool failed_ = false;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,106 @@
+// Keeps the process below the memory limit of its container, at which the kernel would kill it.
+// maxmemory cannot do that alone, because it counts neither sparse pages nor buffers
+// (docs/decisions/107-memory-pressure.md).
+//
+//   above 80 %  Free pages are purged, and defragmentation gets a whole core.
+//   above 90 %  Writes that add memory wait, on all members. If defragmentation cannot help, a
+//               cache lowers its eviction target, at most by half. If that cannot help either, this
+//               node answers OOM.
+//   above 93 %  Writes have stopped, so replies are what still grows. Clients are closed if they
+//               make large reads, or leave large replies unread.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <tuple>
+
+#include "base/clock.h"
+#include "base/memory_usage.h"
+#include "base/mutex.h"
+#include "raft/core/types.h"
+
+namespace kiwi::memory {
+
+// Thread-safe. Sizes are in bytes.
+class Pressure {
+ public:
+  enum class Verdict : uint8_t { kAdmit, kWait, kRefuse };
+  // A node's request to the other members, since it applies their writes too. It cannot make them
+  // refuse writes: one member that is too small must not stop its cluster.
+  struct Report {
+    bool waits = false;
+    uint64_t cut_bytes = 0;
+
+    static auto Fields(auto& r) { return std::tie(r.waits, r.cut_bytes); }
+    bool operator==(const Report&) const = default;
+  };
+  // The means by which this node can free memory.
+  struct Relief {
+    bool defragmenting = false;
+    uint64_t data_bytes = 0;
+    uint64_t maxmemory = 0;  // 0 unless keys may be evicted below it.
+  };
+  // Returns the container's usage, or nullopt if the process is no cause for concern.
+  using Sampler = std::function<std::optional<CgroupUsage>()>;
+
+  // Returns the sampler for this process, or null if it has no limit but the machine's.
+  static Sampler ContainerSampler();
+  // `clock` must outlive the object. With a null `sample`, only other members cause pressure.
+  Pressure(Sampler sample, Clock* clock) : sample_(std::move(sample)), clock_(*clock) {}
+
+  // Call before admitting a write with `bytes` of arguments. Samples the usage every few megabytes.
+  Verdict Admit(uint64_t bytes) KIWI_EXCLUDES(mu_);
+  // Call after producing replies. Large ones count towards the next sample.
+  void NoteReplies(uint64_t bytes) KIWI_EXCLUDES(mu_) {
+    if (bytes >= kLargeReplyBytes) Spend(bytes);
+  }
+  // Returns true if a client that holds `bytes` of replies should be closed.
+  bool Sheds(uint64_t bytes) const {
+    return bytes >= kLargeReplyBytes && sheds_clients_.load(std::memory_order_relaxed);
+  }
+  // Samples the usage, and returns the report for the other members. Call it ten times a second.
+  Report Tick(const Relief& relief) KIWI_EXCLUDES(mu_);
+  // A report holds until the next one from that member, and for at most a second.
+  void OnReport(raft::NodeId from, const Report& report) KIWI_EXCLUDES(mu_);
+
+  // Returns true above 80 %.
+  bool high() const { return high_.load(std::memory_order_relaxed); }
+  // Returns how far below maxmemory eviction should aim.
+  uint64_t cut_bytes() const { return cut_bytes_.load(std::memory_order_relaxed); }
+  // Says how this node's own pressure affects clients. Returns an empty string if it does not.
+  std::string Describe() const KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Heard {
+    Report report;
+    int64_t at_ns = 0;
+  };
+
+  static constexpr uint64_t kLargeReplyBytes = 64 << 10;
+
+  void Spend(uint64_t bytes) KIWI_EXCLUDES(mu_);
+  void Sample() KIWI_REQUIRES(mu_);
+  void Publish() KIWI_REQUIRES(mu_);
+
+  const Sampler sample_;
+  Clock& clock_;
+  std::atomic<int64_t> credit_{0};  // The bytes left until the next sample.
+  std::atomic<bool> high_{false};
+  std::atomic<bool> sheds_clients_{false};
+  // These two include the reports of the other members.
+  std::atomic<Verdict> verdict_{Verdict::kAdmit};
+  std::atomic<uint64_t> cut_bytes_{0};
+
+  mutable Mutex mu_;
+  CgroupUsage usage_ KIWI_GUARDED_BY(mu_);
+  Verdict own_verdict_ KIWI_GUARDED_BY(mu_) = Verdict::kAdmit;
+  uint64_t own_cut_bytes_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t waits_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  std::map<raft::NodeId, Heard> members_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::memory
