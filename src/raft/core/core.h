@@ -241,8 +241,8 @@ class Core {
   // Returns the log index that a new snapshot must cover because a follower is waiting for it, or 0
   // if no follower needs a new snapshot.
   LogIndex SnapshotWanted() const;
-  // Returns true if this leader cannot bring `follower` up to date with entries. `commit` is a
-  // commit index that the follower has reported, for the time until it has answered a probe.
+  // Returns true if `follower`, which has reported the commit index `commit`, gets from there to
+  // the end of the log only through a snapshot, or may have done so since.
   bool NeedsSnapshot(NodeId follower, LogIndex commit) const;
   // The first error from reading the log, or ok. After an error, Readys deliver no more committed
   // entries. The host must either stop the node, or call ReadAgain once the log may be readable.

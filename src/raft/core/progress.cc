@@ -58,7 +58,7 @@ void Progress::BecomeReplicate() {
 void Progress::BecomeSnapshot(LogIndex index) {
   BecomeProbe();
   state = ProgressState::kSnapshot;
-  pending_snapshot = index;
+  pending_snapshot = last_snapshot = index;
 }
 
 bool Progress::OnAck(LogIndex index) {

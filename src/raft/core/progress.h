@@ -75,6 +75,7 @@ struct Progress {
   ProgressState state = ProgressState::kProbe;
   bool probe_sent = false;        // kProbe: an append is unanswered
   LogIndex pending_snapshot = 0;  // kSnapshot: index of the snapshot being sent
+  LogIndex last_snapshot = 0;     // index of the latest snapshot that was offered
   LogIndex sent_commit = 0;       // the commit index that the follower has been sent
   bool awaits_commit = false;     // See Message::awaits_commit.
   // If not 0, the follower needs a snapshot that covers at least this index.

@@ -212,7 +212,8 @@ LogIndex Core::SnapshotWanted() const {
 bool Core::NeedsSnapshot(NodeId follower, LogIndex commit) const {
   const auto pr = std::ranges::find(progress_, follower, &Progress::id);
   if (pr == progress_.end() || KIWI_MUTANT(kForwardOfLaggardAccepted)) return false;
-  if (pr->state == ProgressState::kSnapshot && commit < pr->pending_snapshot) return true;
+  // The follower's acknowledgement of the snapshot may have overtaken its report of `commit`.
+  if (commit < pr->last_snapshot) return true;
   const LogIndex sent = pr->state == ProgressState::kReplicate ? pr->next - 1 : pr->match;
   return std::max(sent, commit) + 1 < log_.FirstIndex();
 }

@@ -83,6 +83,10 @@ TEST_F(StateTrustTest, SnapshotCoversAllAcknowledgedEntries) {
   leader_.core->ReportSnapshot(2, true);
   Tick(leader_, 3);
   EXPECT_EQ(follower_.core->applied_index(), applied + 2);
+
+  // The follower has given up on a write that it forwarded before the snapshot.
+  EXPECT_TRUE(leader_.core->NeedsSnapshot(2, /*commit=*/applied));
+  EXPECT_FALSE(leader_.core->NeedsSnapshot(2, /*commit=*/applied + 1));
 }
 
 }  // namespace
