@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <utility>
 
 #include "base/check.h"
@@ -9,14 +10,23 @@
 
 namespace kiwi::keyspace {
 
-DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
-  // Do not count the slot_bytes_ array as used memory: eviction cannot free it, and it could use up
-  // a small maxmemory.
-  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe) - sizeof(slot_bytes_))));
+DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db), slots_(1) {
+  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe))));
+}
+
+SlotTable& DbStripe::MakeTable(uint16_t slot) {
+  if (uint16_t& place = places_[slot % kSlotsPerStripe]; place == 0) [[unlikely]] {
+    place = static_cast<uint16_t>(slots_.size());
+    slots_.reserve(1 + std::bit_ceil(size_t{place}));
+    slots_.emplace_back();
+    // Count only the table: eviction cannot free a slot, and they could use up a small maxmemory.
+    AddBytes(slot, sizeof(SlotTable));
+  }
+  return table(slot);
 }
 
 void DbStripe::AddBytes(uint16_t slot, int64_t delta) {
-  slot_bytes_[slot % kSlotsPerStripe] += delta;
+  At(slot).bytes += delta;
   AddBytes(delta);
 }
 
@@ -48,7 +58,7 @@ void DbStripe::ObjectChanging(Leaf& leaf, const Object& object) {
 }
 
 void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
-  SlotTable& slot_table = table(slot);
+  SlotTable& slot_table = MakeTable(slot);
   const auto bytes_of = [](const Leaf* leaf) {
     return leaf == nullptr ? 0 : static_cast<int64_t>(leaf->memory_bytes());
   };
@@ -102,31 +112,24 @@ void DbStripe::TrackFields(Leaf& leaf, uint16_t slot, const Object& object) {
 void DbStripe::LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms) {
   const uint32_t due = DueUnits(at_ms);
   leaf.LowerMinDue(due);
-  if (slot_due_ == nullptr) {
-    slot_due_ = std::make_unique<std::atomic<uint32_t>[]>(kSlotsPerStripe);
-    for (int i = 0; i < kSlotsPerStripe; ++i) slot_due_[static_cast<size_t>(i)] = kNeverDue;
-  }
-  auto& slot_due = slot_due_[slot % kSlotsPerStripe];
-  if (due < slot_due.load(std::memory_order_relaxed)) {
-    slot_due.store(due, std::memory_order_relaxed);
-  }
+  At(slot).due = std::min(At(slot).due, due);
 }
 
 void DbStripe::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms) {
   if (from_ms != kNoExpiry) {
     --expiring_;
-    --slot_expiring_[slot % kSlotsPerStripe];
+    --At(slot).expiring;
     expiry_sum_ -= from_ms;
   }
   if (to_ms == kNoExpiry) return;
   ++expiring_;
-  ++slot_expiring_[slot % kSlotsPerStripe];
+  ++At(slot).expiring;
   expiry_sum_ += to_ms;
   LowerDue(leaf, slot, to_ms);
 }
 
 bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
-  const size_t directory_before = table(slot).directory_bytes();
+  const size_t directory_before = MakeTable(slot).directory_bytes();
   if (!table(slot).Install(first_hash, leaf)) return false;
   auto bytes =
       static_cast<int64_t>(leaf->memory_bytes() + table(slot).directory_bytes() - directory_before);
@@ -149,7 +152,7 @@ uint64_t DbStripe::Count(bool expiring, const SlotMask& without) const {
   if (without.none()) return expiring ? expiring_ : count_;
   if (without.all()) return 0;
   uint64_t keys = 0;
-  for (size_t slot = 0; slot < tables_.size(); ++slot) {
+  for (size_t slot = 0; slot < kSlotsPerStripe; ++slot) {
     if (!without[slot]) keys += KeysIn(slot, expiring);
   }
   return keys;
@@ -193,9 +196,9 @@ void DbStripe::ForEachInOrder(const SlotMask& without,
 
 const Object* DbStripe::Nth(uint64_t n, const SlotMask& without) const {
   const Object* found = nullptr;
-  for (size_t slot = 0; slot < tables_.size(); ++slot) {
+  for (size_t slot = 0; slot < kSlotsPerStripe; ++slot) {
     if (without[slot]) continue;
-    const SlotTable& slot_table = tables_[slot];
+    const SlotTable& slot_table = At(slot).table;
     if (n >= slot_table.count()) {
       n -= slot_table.count();
       continue;
@@ -218,13 +221,14 @@ const Object* DbStripe::Nth(uint64_t n, const SlotMask& without) const {
 
 void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
                           std::vector<const Object*>* out) const {
-  if (slot_due_ == nullptr) return;
+  if (expiring_ + expiring_hashes_ == 0) return;
   const uint32_t now_units = DueUnits(now_ms);
-  for (size_t slot = 0; slot < tables_.size(); ++slot) {
-    if (slot_due_[slot].load(std::memory_order_relaxed) > now_units || without[slot]) continue;
+  for (size_t slot = 0; slot < kSlotsPerStripe; ++slot) {
+    const std::atomic_ref due(At(slot).due);
+    if (due.load(std::memory_order_relaxed) > now_units || without[slot]) continue;
     uint32_t slot_due = kNeverDue;
     bool whole = true;
-    tables_[slot].ForEachLeaf(0, [&](uint64_t, const Leaf& leaf) {
+    At(slot).table.ForEachLeaf(0, [&](uint64_t, const Leaf& leaf) {
       uint32_t leaf_due = leaf.min_due();
       if (leaf_due <= now_units) {
         for (size_t i = 0; i < leaf.count(); ++i) {
@@ -238,7 +242,7 @@ void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
       return true;
     });
     if (!whole) return;
-    slot_due_[slot].store(slot_due, std::memory_order_relaxed);
+    due.store(slot_due, std::memory_order_relaxed);
   }
 }
 
@@ -259,7 +263,7 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
        slot < kSlotsPerStripe && ahead < count && found < leaves.size(); ++slot) {
     if (keys(slot) == 0) continue;
     ahead += keys(slot);
-    if (const Leaf* const leaf = tables_[slot].LeafFor(from)) (leaves[found++] = leaf)->Prefetch();
+    if (const Leaf* const leaf = At(slot).table.LeafFor(from)) (leaves[found++] = leaf)->Prefetch();
   }
   for (const Leaf* const leaf : leaves) {
     for (size_t i = 0; leaf != nullptr && i < leaf->count(); ++i) leaf->at(i)->Prefetch();
@@ -268,7 +272,7 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
   for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {
     const size_t slot = (begin + passed) % kSlotsPerStripe;
     if (keys(slot) == 0) continue;
-    tables_[slot].ForEachLeaf(from, [&](uint64_t, const Leaf& leaf) {
+    At(slot).table.ForEachLeaf(from, [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
       for (size_t i = 0; i < leaf.count(); ++i) __builtin_prefetch(leaf.at(i));
       size_t at = random.Below(leaf.count());

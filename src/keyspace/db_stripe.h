@@ -1,11 +1,10 @@
-// The keys of one database in one stripe: a table for each slot, and statistics. Guarded by the
-// stripe's lock.
+// The keys of one database in one stripe: a table for each slot that has held a key, and
+// statistics. Guarded by the stripe's lock.
 #pragma once
 
 #include <array>
 #include <atomic>
 #include <cstdint>
-#include <memory>
 #include <string_view>
 #include <vector>
 
@@ -51,8 +50,9 @@ class DbStripe {
   DbStripe& operator=(const DbStripe&) = delete;
 
   uint64_t Hash(std::string_view key) const { return Hash64(key, shared_.hash_seed); }
-  SlotTable& table(uint16_t slot) { return tables_[slot % kSlotsPerStripe]; }
-  const SlotTable& table(uint16_t slot) const { return tables_[slot % kSlotsPerStripe]; }
+  // The reference is valid until the next Insert or Install, the only ways to add to a table.
+  SlotTable& table(uint16_t slot) { return At(slot).table; }
+  const SlotTable& table(uint16_t slot) const { return At(slot).table; }
 
   // --- changes ---
 
@@ -85,8 +85,8 @@ class DbStripe {
   // Sum of the expiry times, for averages.
   __int128 expiry_sum() const { return expiry_sum_; }
   int64_t bytes() const { return bytes_; }
-  int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
-  uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
+  int64_t bytes(uint16_t slot) const { return At(slot).bytes; }
+  uint64_t expiring(uint16_t slot) const { return At(slot).expiring; }
   // Counts all keys, or only those with a time to live if `expiring` is true. Here and in the
   // methods below, `without` is a mask of slots to skip.
   uint64_t Count(bool expiring, const SlotMask& without) const;
@@ -105,8 +105,19 @@ class DbStripe {
               FunctionRef<void(const Object&)> visit) const;
 
  private:
+  struct Slot {
+    SlotTable table;
+    int64_t bytes = 0;
+    uint32_t expiring = 0;
+    // A lower bound on the expiry times, as in Leaf::min_due. Readers access it atomically.
+    mutable uint32_t due = kNeverDue;
+  };
+
+  Slot& At(size_t slot) { return slots_[places_[slot % kSlotsPerStripe]]; }
+  const Slot& At(size_t slot) const { return slots_[places_[slot % kSlotsPerStripe]]; }
+  SlotTable& MakeTable(uint16_t slot);
   uint64_t KeysIn(size_t slot, bool expiring) const {
-    return expiring ? slot_expiring_[slot] : tables_[slot].count();
+    return expiring ? At(slot).expiring : At(slot).table.count();
   }
   // Resets the leaf's "unsaved" marks if a new checkpoint has begun since the marks were set. Call
   // this before changing the leaf.
@@ -119,15 +130,12 @@ class DbStripe {
   uint64_t count_ = 0;
   uint64_t expiring_ = 0;
   uint64_t expiring_hashes_ = 0;
-  std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // sums to expiring_
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
-  // Memory by slot. These values plus the size of this object add up to bytes_.
-  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};
-  // For each slot, a lower bound on its expiry times, as in Leaf::min_due. Null until a key or
-  // field in this stripe gets a time to live.
-  std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;
-  std::array<SlotTable, kSlotsPerStripe> tables_;
+  // The first element stays empty, and stands for every slot that has never held a key. So a small
+  // database pays only for the slots that it uses.
+  std::vector<Slot> slots_;
+  std::array<uint16_t, kSlotsPerStripe> places_{};  // indexes into slots_
 };
 
 }  // namespace kiwi::keyspace

@@ -149,6 +149,16 @@ uint32_t Leaf::RecomputeMinDue() const {
 
 // --- the table ---
 
+SlotTable::SlotTable(SlotTable&& other) noexcept
+    : count_(std::exchange(other.count_, 0)), depth_(std::exchange(other.depth_, 0)) {
+  if (depth_ == 0) {
+    leaf_ = other.leaf_;
+  } else {
+    directory_ = other.directory_;
+  }
+  other.leaf_ = nullptr;
+}
+
 SlotTable::~SlotTable() {
   ForEachLeaf(0, [](uint64_t, Leaf& leaf) {
     for (size_t i = 0; i < leaf.count(); ++i) {

@@ -132,9 +132,9 @@ class SlotTable {
   static constexpr int kDepthMax = 32;
 
   SlotTable() = default;
-  ~SlotTable();  // Also frees the objects and their bodies.
-  SlotTable(const SlotTable&) = delete;
-  SlotTable& operator=(const SlotTable&) = delete;
+  ~SlotTable();                           // Also frees the objects and their bodies.
+  SlotTable(SlotTable&& other) noexcept;  // Leaves `other` empty.
+  SlotTable& operator=(SlotTable&&) = delete;
 
   size_t count() const { return count_; }
   // Returns the leaf that covers the hash, or null if there is none yet.
