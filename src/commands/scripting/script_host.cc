@@ -1,10 +1,13 @@
 #include "commands/scripting/script_host.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <thread>
 
+#include "base/build.h"
 #include "base/clock.h"
 #include "base/coding.h"
 #include "base/hash.h"
@@ -38,6 +41,21 @@ bool IsDeterministic(const Command& command) {
 // Returns true if every node must run the command, so that the script has to go through the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
+}
+
+// Returns true for an INFO that asks for the section with the versions. Scripts read them to choose
+// their commands, and a script that writes gets only these fields.
+bool AsksForVersion(const Command& command, Args args) {
+  return command.parent == nullptr && command.spec->name == "info" &&
+         (args.size() == 1 || (args.size() == 2 && EqualsIgnoreCase(args[1], "server")));
+}
+void ReplyVersion(resp::ReplyWriter& reply) {
+  static_assert(
+      kRedisVersion == "7.2.4" && kValkeyVersion == "9.1.0",
+      "scripts see the versions, here and in redis_lib.cc, so a change needs a feature level");
+  reply.Verbatim(
+      fmt::format("# Server\r\nredis_version:{}\r\nserver_name:{}\r\nvalkey_version:{}\r\n",
+                  kRedisVersion, kServerName, kValkeyVersion));
 }
 
 // Returns true for DEBUG SLEEP, which Valkey's test suite calls in a script that writes. An applied
@@ -118,7 +136,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
       return std::string(error);
   }
   if (!options_.may_write || command.Is(Special::kPublish)) return {};
-  if (SleepsForTest(command, args)) return {};
+  if (SleepsForTest(command, args) || AsksForVersion(command, args)) return {};
   if (!IsDeterministic(command)) {
     return "ERR This command is not allowed from a script that writes: its answer differs "
            "between nodes";
@@ -218,6 +236,7 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
   if (command.Is(Special::kTime)) return Time(reply);
   if (command.Is(Special::kPublish)) return Publish(command, args, reply);
   if (ctx_.server == nullptr && SleepsForTest(command, args)) return SleepForTest(args, reply);
+  if (options_.may_write && AsksForVersion(command, args)) return ReplyVersion(reply);
   if (command.Is(kWrite)) ctx_.keyspace.checksum().AddScriptWrite(access.log_index, args);
   CallHandler(ctx_.keyspace, command,
               {.args = args,

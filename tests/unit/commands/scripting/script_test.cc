@@ -33,12 +33,21 @@ TEST_F(ScriptTest, SelectAndTimeStayWithinACall) {
 
 TEST_F(ScriptTest, RefusesNodeDependentCommands) {
   for (const char* const call :
-       {"'INFO'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'EVAL', 'return 1', 0", "'MULTI'",
-        "'_script', 's-x', 0", "'CONFIG', 'GET', 'x'"}) {
+       {"'INFO', 'memory'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'EVAL', 'return 1', 0",
+        "'MULTI'", "'_script', 's-x', 0", "'CONFIG', 'GET', 'x'"}) {
     EXPECT_EQ(RunArgs({"EVAL", std::string("return redis.pcall(") + call + ")", "0"}).substr(0, 4),
               "-ERR")
         << call;
   }
+}
+
+TEST_F(ScriptTest, AScriptThatWritesReadsTheVersion) {
+  for (const std::string call : {"'INFO'", "'info', 'Server'"}) {
+    const std::string text = "return redis.call('APPEND', 'version', redis.call(" + call +
+                             "):match('redis_version:(.-)\\r\\n') .. ' ')";
+    RunArgs({"EVAL", text, "0"});
+  }
+  EXPECT_EQ(Run("STRLEN version"), "12");
 }
 
 TEST_F(ScriptTest, LoggedCallsNameTheirProgram) {
