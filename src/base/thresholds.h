@@ -17,9 +17,6 @@ inline constexpr size_t kShortCount = 128;
 // A read visits at most this many elements while holding its stripe locks. The rest of its reply is
 // produced later.
 inline constexpr size_t kMaxStepsAtOnce = 4096;
-// For WATCH, a flush marks each key as modified individually only if there are at most this many
-// keys.
-inline constexpr size_t kNoteEachMax = 4096;
 
 // --- value_bytes: of a stored value ---
 

@@ -1,4 +1,4 @@
-// Change events, raised once for each key that a command changes. They feed WATCH (ModifiedCells),
+// Change events, raised once for each key that a command changes. They feed WATCH (watch.h),
 // blocked clients and keyspace notifications.
 #pragma once
 

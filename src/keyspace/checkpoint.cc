@@ -26,6 +26,7 @@
 #include "keyspace/db_stripe.h"
 #include "keyspace/impl.h"
 #include "keyspace/starvation_guard.h"
+#include "keyspace/watch.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
@@ -99,7 +100,6 @@ class CheckpointWriter final : public ObjectSaver {
   void SaveLeaf(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
   size_t walked_bytes() const { return pages_.size() + values_.size(); }
   Status Write();
-  std::string EncodeCells() const;
   Status WriteStripe(uint32_t database, int stripe);
   // Waits until the queue of old values holds at most queue_bytes_max. The caller holds a stripe
   // lock.
@@ -137,7 +137,7 @@ class CheckpointWriter final : public ObjectSaver {
   StoredMeta meta_;
   Records::Frozen records_;
   ScriptStore::State scripts_;
-  std::vector<std::vector<uint64_t>> cells_;  // ModifiedCells per stripe; empty if all zero
+  RecentChanges recent_changes_;
 
   // Only the thread in Run uses these.
   CheckpointPace pace_;
@@ -203,9 +203,7 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
       keys += stripe->count();
       meta_.has_expiring_fields |= stripe->expiring_hashes() != 0;
     }
-    meta_.databases.push_back({.keys = keys,
-                               .flushed_floor = impl_.floors[i].flushed,
-                               .swapped_floor = impl_.floors[i].swapped});
+    meta_.databases.push_back({.keys = keys, .swapped_at = impl_.swapped_at[i]});
   }
   records_ = impl_.records.Freeze();
   scripts_ = impl_.scripts.Capture();
@@ -215,10 +213,7 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
                       .head = std::move(upload.head),
                       .image = std::move(upload.bytes)});
   }
-  for (const StripeState& stripe : impl_.stripes) {
-    const std::span<const uint64_t> cells = stripe.cells.all();
-    cells_.emplace_back(cells.begin(), cells.end());
-  }
+  recent_changes_ = impl_.recent_changes;
   active_.store(true, std::memory_order_release);
 }
 
@@ -347,7 +342,7 @@ Status CheckpointWriter::Write() {
                           files_.Create(kUnfinishedName));
     out_ = std::make_unique<BlockWriter>(std::move(file), meta_.id);
     KIWI_RETURN_IF_ERROR(Append(BlockKind::kMeta, EncodeMeta(meta_)));
-    KIWI_RETURN_IF_ERROR(Append(BlockKind::kCells, EncodeCells()));
+    KIWI_RETURN_IF_ERROR(Append(BlockKind::kChanges, recent_changes_.Encode()));
     if (!records_.empty()) {
       KIWI_RETURN_IF_ERROR(Append(BlockKind::kRecords, Records::Encode(records_)));
     }
@@ -368,15 +363,6 @@ Status CheckpointWriter::Write() {
   KIWI_RETURN_IF_ERROR(Append(BlockKind::kEnd, {}));
   KIWI_RETURN_IF_ERROR(out_->Sync());
   return files_.Replace(kUnfinishedName, kCheckpointName);
-}
-
-std::string CheckpointWriter::EncodeCells() const {
-  std::string out;
-  for (const std::vector<uint64_t>& cells : cells_) {
-    PutVarint(&out, cells.size());
-    for (const uint64_t cell : cells) PutVarint(&out, cell);
-  }
-  return out;
 }
 
 Status CheckpointWriter::WriteStripe(uint32_t database, int stripe) {
@@ -522,7 +508,7 @@ void CheckpointWriter::Forget() {
   databases_.clear();
   places_.clear();
   meta_ = {};
-  cells_.clear();
+  recent_changes_ = {};
   records_.clear();
   scripts_ = {};
   // Declared before the lock so that the images are destroyed after it is released: an image's

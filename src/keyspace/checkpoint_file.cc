@@ -193,7 +193,7 @@ Status DecodeHeader(std::string_view in, BlockHeader* header) {
                      GetFixed(&in, &header->contents_bytes) && GetFixed(&in, &header->checksum);
   header->kind = static_cast<BlockKind>(kind);
   const bool known =
-      std::string_view("MCRSPVLUE").find(static_cast<char>(kind)) != std::string::npos;
+      std::string_view("MCWRSPVLUE").find(static_cast<char>(kind)) != std::string::npos;
   if (whole && known && reserved == 0 && header->flags <= 3 &&
       header->stored_bytes <= kContentsBytesMax && header->contents_bytes <= kContentsBytesMax) {
     return {};

@@ -29,9 +29,9 @@ inline constexpr uint8_t kCheckpointFormatVersion = 2;
 struct StoredMeta {
   struct StoredDatabase {
     uint64_t keys = 0;
-    uint64_t flushed_floor = 0;  // see ModifiedFloors (impl.h)
-    uint64_t swapped_floor = 0;
-    static auto Fields(auto& d) { return std::tie(d.keys, d.flushed_floor, d.swapped_floor); }
+    uint64_t unused = 0;      // Only the backups of 0.10 set it.
+    uint64_t swapped_at = 0;  // The log index of the last SWAPDB.
+    static auto Fields(auto& d) { return std::tie(d.keys, d.unused, d.swapped_at); }
   };
 
   uint64_t id = 0;  // random; shared by all copies of the checkpoint
@@ -97,7 +97,8 @@ inline constexpr char kUnfinishedName[] = "checkpoint.new";
 
 enum class BlockKind : uint8_t {
   kMeta = 'M',        // exactly one; the first block
-  kCells = 'C',       // ModifiedCells, stripe by stripe
+  kCells = 'C',       // only in the backups of 0.10, and skipped
+  kChanges = 'W',     // RecentChanges (watch.h)
   kRecords = 'R',     // records.h
   kPages = 'P',       // see AppendPage
   kValues = 'V',      // values that are not in a page, each after its object's head

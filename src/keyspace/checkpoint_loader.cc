@@ -69,7 +69,8 @@ Status CheckpointLoader::Load(int threads) {
 }
 
 Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
-  if (run.kind == BlockKind::kCells) return LoadCells(run);
+  if (run.kind == BlockKind::kCells) return {};
+  if (run.kind == BlockKind::kChanges) return LoadChanges(run);
   if (run.kind == BlockKind::kScripts) return LoadScripts(run);
   if (run.kind == BlockKind::kUpload) return LoadUpload(run);
   KIWI_ASSIGN_OR_RETURN(const std::string records, file_.ReadAll(run));
@@ -84,8 +85,7 @@ void CheckpointLoader::Adopt() {
   impl_.checksum.Load(meta.checksum);
   EmptyDatabases();  // Existing DbStripes would still hash with the old seed.
   for (size_t i = 0; i < meta.databases.size(); ++i) {
-    impl_.floors[i] = {.flushed = meta.databases[i].flushed_floor,
-                       .swapped = meta.databases[i].swapped_floor};
+    impl_.swapped_at[i] = meta.databases[i].swapped_at;
   }
 }
 
@@ -115,19 +115,9 @@ Status CheckpointLoader::LoadInParts(FunctionRef<Status()> visit) {
 
 // --- pages ---
 
-Status CheckpointLoader::LoadCells(const CheckpointFile::Run& run) {
-  KIWI_ASSIGN_OR_RETURN(const std::string cells, file_.ReadAll(run));
-  std::string_view in = cells;
-  for (StripeState& stripe : impl_.stripes) {
-    uint64_t count = 0;
-    if (!GetVarint(&in, &count) || count > ModifiedCells::kCells) return Corrupt("malformed cells");
-    for (size_t cell = 0; cell < count; ++cell) {
-      uint64_t log_index = 0;
-      if (!GetVarint(&in, &log_index)) return Corrupt("malformed cells");
-      stripe.cells.Note(cell, log_index);
-    }
-  }
-  return in.empty() ? Status() : Corrupt("malformed cells");
+Status CheckpointLoader::LoadChanges(const CheckpointFile::Run& run) {
+  KIWI_ASSIGN_OR_RETURN(const std::string changes, file_.ReadAll(run));
+  return impl_.recent_changes.Decode(changes) ? Status() : Corrupt("malformed recent changes");
 }
 
 Status CheckpointLoader::LoadScripts(const CheckpointFile::Run& run) {

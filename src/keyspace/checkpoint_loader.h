@@ -45,10 +45,10 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
-  // Loads a run of blocks that holds something other than keys: WATCH's ModifiedCells, scripts, an
+  // Loads a run of blocks that holds something other than keys: the recent changes, scripts, an
   // upload or records (records.h).
   Status LoadOther(const CheckpointFile::Run& run);
-  Status LoadCells(const CheckpointFile::Run& run);
+  Status LoadChanges(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
   Status LoadPages(const CheckpointFile::Run& run);
   Status LoadPage(std::string_view* in);

@@ -113,19 +113,6 @@ void Db::NoteAllFields(const Object& object) const {
   NoteField(object, object.field_expiries()->NextAfter(access_.now_ms));
 }
 
-bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const {
-  Keyspace::Impl& impl = keyspace_.impl();
-  const ModifiedFloors& floors = impl.floors[static_cast<size_t>(index_)];
-  if (floors.swapped > since || (existed && floors.flushed > since)) return true;
-  const uint16_t slot = access_.SlotOf(key);
-  // If the slot has migrated after index `since`, another shard may have changed the key.
-  if (impl.slots.moved_at(slot) > since) return true;
-  // Expiry counts as a change, even if no log entry has removed the key yet.
-  if (existed && FindNoTouch(key) == nullptr) return true;
-  const uint64_t hash = access_.HashOf(key, impl.options.hash_seed);
-  return impl.stripe(StripeOf(slot)).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
-}
-
 bool Db::Delete(std::string_view key) {
   Edit edit(*this, key);
   if (edit.object() == nullptr) return false;
@@ -281,25 +268,9 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// For WATCH, marks every key name in `contents` as modified in this database. If there are too many
-// keys, sets *floor to the current log index instead (see ModifiedFloors).
-void Db::NoteContents(const Db& contents, uint64_t* floor) {
-  Keyspace::Impl& impl = keyspace_.impl();
-  if (contents.size() > kNoteEachMax) {
-    *floor = access_.log_index;
-    return;
-  }
-  contents.ForEach([&](const Object& object) {
-    const uint64_t hash = object.KeyHash(impl.options.hash_seed);
-    impl.stripe(StripeOf(object.Slot()))
-        .cells.Note(ModifiedCells::CellOf(hash, index_), access_.log_index);
-  });
-}
-
 void Db::Clear() {
   Keyspace::Impl& impl = keyspace_.impl();
   impl.stripe(0).CountChanges(size());
-  NoteContents(*this, &impl.floors[static_cast<size_t>(index_)].flushed);
   std::shared_ptr<Database>& place = impl.databases[static_cast<size_t>(index_)];
   for (size_t i = 0; i < place->stripes.size(); ++i) {
     if (place->stripes[i] != nullptr) impl.stripes[i].bytes -= place->stripes[i]->bytes();
@@ -319,12 +290,22 @@ uint64_t Db::last_flush() const {
 
 void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
   if (a == b) return;
-  Db first(*this, a, access);
-  Db second(*this, b, access);
-  for (Db* in : {&first, &second}) {
-    uint64_t* const floor = &impl_->floors[static_cast<size_t>(in->index())].swapped;
-    in->NoteContents(first, floor);
-    in->NoteContents(second, floor);
+  impl_->watches.TouchIf([&](int db, std::string_view key) {
+    return (db == a || db == b) && (Db(*this, a, access).FindNoTouch(key) != nullptr ||
+                                    Db(*this, b, access).FindNoTouch(key) != nullptr);
+  });
+  // Record each key as changed if that is quick. Otherwise any key of both databases may have been.
+  const Db both[] = {{*this, a, access}, {*this, b, access}};
+  if (both[0].size() + both[1].size() > kMaxStepsAtOnce) {
+    for (const int db : {a, b}) impl_->swapped_at[static_cast<size_t>(db)] = access.log_index;
+  } else {
+    for (const Db& source : both) {
+      source.ForEach([&](const Object& object) {
+        const uint64_t hash = object.KeyHash(impl_->options.hash_seed);
+        for (const int db : {a, b})
+          impl_->recent_changes.Add(KeyFingerprint(db, hash), access.log_index);
+      });
+    }
   }
   impl_->stripe(0).CountChanges(1);
   std::swap(impl_->databases[static_cast<size_t>(a)], impl_->databases[static_cast<size_t>(b)]);

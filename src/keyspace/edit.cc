@@ -41,7 +41,6 @@ Edit::Edit(Db& db, std::string_view key)
       stripe_(database_.stripes[static_cast<size_t>(StripeOf(slot_))].get()) {
   KIWI_DCHECK(DeclaredKeys::Allow(key), "a command touches a key that it has not declared");
   if (stripe_ == nullptr) return;
-  impl_.stripe(home()).cells.Prefetch(ModifiedCells::CellOf(hash_, db_index_));
   object_ = stripe_->table(slot_).Find(hash_, key_);
   const int64_t now_ms = db.access().expiry_ms();
   if (object_ != nullptr && object_->ExpiredAt(now_ms)) RemoveExpired(now_ms);
@@ -93,11 +92,14 @@ void Edit::RaiseChange() {
     if (IsDocumentType(old_type_) || (object_ != nullptr && IsDocumentType(object_->type())))
       documents->OnDocumentChanged(slot_, key_);
   }
-  // Do not report changes in a hidden slot. WATCH stays correct, because Db::ChangedSince treats a
-  // slot's migration as a change to all its keys.
+  // Do not report changes in a hidden slot. For WATCH, the slot's migration counts as a change of
+  // all its keys.
   if (IsHiddenSlot(impl_, slot_)) [[unlikely]]
     return;
-  if (watched_ || created_) state.cells.Note(ModifiedCells::CellOf(hash_, db_index_), log_index_);
+  if (watched_ || created_) {
+    impl_.recent_changes.Add(KeyFingerprint(db_index_, hash_), log_index_);
+    impl_.watches.Touch(db_index_, key_, hash_);
+  }
   if (impl_.listener == nullptr) return;
   impl_.listener->OnKeyChanged({.db = db_index_,
                                 .key = key_,

@@ -1,14 +1,12 @@
 // Internals of Keyspace, for this folder only.
 #pragma once
 
-#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>
-#include <span>
 #include <string_view>
 #include <vector>
 
@@ -21,44 +19,12 @@
 #include "keyspace/records.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
+#include "keyspace/watch.h"
 #include "keyspace/write_checksum.h"
 
 namespace kiwi::keyspace {
 
-// Records when keys were last modified, for WATCH. Keys are hashed into a fixed number of cells,
-// and each cell holds the log index of the latest change to any of its keys. EXEC checks the cells
-// while it is applied, so they are replicated state and are saved in checkpoints. Each stripe has
-// one ModifiedCells, guarded by its lock.
-class ModifiedCells {
- public:
-  static constexpr size_t kCells = 1024;
-
-  static size_t CellOf(uint64_t hash, int db) {
-    return ((hash >> 8) + static_cast<uint64_t>(db) * 0x9e3779b1) % kCells;
-  }
-  uint64_t at(size_t cell) const { return cells_ == nullptr ? 0 : cells_[cell]; }
-  void Note(size_t cell, uint64_t log_index) {
-    if (cells_ == nullptr) cells_ = std::make_unique<uint64_t[]>(kCells);
-    cells_[cell] = std::max(cells_[cell], log_index);
-  }
-  void Prefetch(size_t cell) const {
-    if (cells_ != nullptr) __builtin_prefetch(&cells_[cell], /*write=*/1);
-  }
-  // Returns all cells, or an empty span if all are zero.
-  std::span<const uint64_t> all() const { return {cells_.get(), cells_ == nullptr ? 0 : kCells}; }
-
- private:
-  std::unique_ptr<uint64_t[]> cells_;  // null: all zero
-};
-
 class KeyCursor;
-
-// Per-database log indexes at which WATCH considers every key to have been modified. FLUSHDB and
-// SWAPDB set them when they affect too many keys to record each one in ModifiedCells.
-struct ModifiedFloors {
-  uint64_t flushed = 0;  // Set by FLUSHDB. Applies only to watched keys that existed.
-  uint64_t swapped = 0;  // Set by SWAPDB. Applies to all watched keys, even missing ones.
-};
 
 // The contents of a logical database. FLUSHDB replaces the whole object with a new one, and SWAPDB
 // exchanges two of them, so neither has to change individual keys.
@@ -80,7 +46,6 @@ struct alignas(64) StripeState {
   SharedMutex mu;
   std::atomic<int64_t> bytes{0};
   std::atomic<uint64_t> changes{0};  // this stripe's share of Keyspace::changes()
-  ModifiedCells cells;               // guarded by mu
 };
 
 struct Keyspace::Impl {
@@ -131,10 +96,12 @@ struct Keyspace::Impl {
   FirstReads first_reads;
   std::array<StripeState, kStripeCount> stripes;
   WriteChecksum checksum;
+  WatchTable watches;
+  RecentChanges recent_changes;
 
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
-  std::vector<ModifiedFloors> floors;                // by logical index
+  std::vector<uint64_t> swapped_at;    // by logical index: the entry of the last SWAPDB, or 0
   std::atomic<int> database_count{0};  // databases.size(), readable without a stripe lock
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;

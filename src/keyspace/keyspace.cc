@@ -72,6 +72,12 @@ void StripeLock::Release(uint64_t held) KIWI_NO_THREAD_SAFETY_ANALYSIS {
 Keyspace::Impl::Impl(const KeyspaceOptions& keyspace_options) : options(keyspace_options) {
   KIWI_CHECK(options.databases > 0, "no databases");
   MakeDatabases(static_cast<size_t>(options.databases));
+  slots.Subscribe([this](const SlotStates::Table& before) {
+    watches.TouchIf([&](int, std::string_view key) {
+      const uint16_t slot = KeySlot(key);
+      return IsHidden(before[slot]) != slots.hides(slot);
+    });
+  });
 }
 
 Keyspace::Impl::~Impl() = default;
@@ -80,7 +86,7 @@ void Keyspace::Impl::MakeDatabases(size_t count) {
   while (databases.size() < count) {
     databases.push_back(std::make_shared<Database>(next_database_id++));
   }
-  floors.resize(databases.size());
+  swapped_at.resize(databases.size());
   database_count.store(static_cast<int>(databases.size()), std::memory_order_relaxed);
 }
 
@@ -214,12 +220,13 @@ void Keyspace::TakeContents(Keyspace& loaded) {
       }
     }
     impl_->lazy_free.Discard(std::exchange(impl_->databases[i], std::move(from.databases[i])));
-    impl_->floors[i] = from.floors[i];
+    impl_->swapped_at[i] = from.swapped_at[i];
   }
   for (size_t stripe = 0; stripe < impl_->stripes.size(); ++stripe) {
     impl_->stripes[stripe].bytes.store(from.stripes[stripe].bytes.load());
-    impl_->stripes[stripe].cells = std::move(from.stripes[stripe].cells);
   }
+  impl_->recent_changes = std::move(from.recent_changes);
+  impl_->watches.TouchIf([](int, std::string_view) { return true; });
   if (auto* const watch = impl_->slot_watch.listener()) watch->OnKeysReplaced();
   impl_->records.TakeFrom(from.records);
   impl_->uploads.TakeFrom(from.uploads);

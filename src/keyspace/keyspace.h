@@ -234,9 +234,8 @@ class Keyspace {
   // Implements SWAPDB. The caller holds all stripes exclusively.
   void SwapDatabases(int a, int b, const AccessContext& access);
 
-  // Replaces this keyspace's data, seed, settings and ModifiedCells with those of `loaded`. WATCH
-  // stays exact, because the cells record when each key last changed. The old contents are freed in
-  // the background.
+  // Replaces this keyspace's data, seed, settings and recent changes with those of `loaded`. Every
+  // watched key counts as changed. The old contents are freed in the background.
   //
   // The caller holds all stripes exclusively, and neither keyspace may have a running checkpoint.
   // `loaded` must have no other user, and may only be destroyed afterwards.
@@ -324,11 +323,6 @@ class Db {
   // NoteAllFields checks all fields.
   void NoteField(const Object& hash, int64_t expire_at_ms) const;
   void NoteAllFields(const Object& object) const;
-  // For WATCH: returns true if the key was modified after the log index `since`, even if it has the
-  // same value again. `existed` says whether the key existed at that index. Expiry counts as a
-  // modification; the later removal of the expired key does not. False positives are possible (see
-  // ModifiedCells and ModifiedFloors), false negatives are not.
-  bool ChangedSince(std::string_view key, uint64_t since, bool existed) const;
 
   // --- writes: the key's stripe is held exclusively ---
   bool Delete(std::string_view key);
@@ -382,7 +376,6 @@ class Db {
   void NoteAccess(std::string_view key, const Object& object) const;
   bool IsLive(const Object& object) const { return !object.may_expire() || IsLiveExpiring(object); }
   bool IsLiveExpiring(const Object& object) const;
-  void NoteContents(const Db& contents, uint64_t* floor);
 
   Keyspace& keyspace_;
   const int index_;

@@ -410,7 +410,7 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
                      .db = static_cast<int64_t>(logged.db)});
     if (write != nullptr) stripes.Merge(CommandTable::Stripes(*write, logged.args));
   }
-  for (const raft::WatchedKey& watch : record.watches) stripes.AddKey(watch.key);
+  for (const raft::WatchedKey& watch : record.watches.keys) stripes.AddKey(watch.key);
   KIWI_DCHECK(IsMarked(stripes), "a transaction locks a stripe that its entry has not marked");
   if (MustLeave()) return WouldWait();
   const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
@@ -464,7 +464,7 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
   };
   if (record.kind() == raft::RecordKind::kCommand) return check(record.command(), 0);
   const raft::TransactionRecord& transaction = record.transaction();
-  for (const raft::WatchedKey& watch : transaction.watches) {
+  for (const raft::WatchedKey& watch : transaction.watches.keys) {
     if (!commands::HasDatabase(*keyspace_, watch.db)) {
       return {StatusCode::kInvalidArgument, std::string(commands::kDbOutOfRange)};
     }

@@ -87,13 +87,18 @@ keyspace::StripeSet QueuedCommands::Stripes() const {
   return stripes;
 }
 
-void Transaction::AddWatch(Watch watch) {
-  const size_t bytes = sizeof(Watch) + watch.key.size();
+void Transaction::AddWatch(keyspace::KeyWatch watch) {
+  constexpr size_t kOverhead = 192;  // Here and in the keyspace's table.
+  const size_t bytes = kOverhead + watch.key().size();
   if (watches.insert(std::move(watch)).second) watch_bytes += bytes;
 }
 
+bool Transaction::WatchedKeyChanged() const {
+  return std::ranges::any_of(watches, &keyspace::KeyWatch::changed);
+}
+
 void Transaction::Unwatch() {
-  watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory.
+  watches = decltype(watches)();  // clear() would keep the memory.
   watch_bytes = 0;
   elided_watch.reset();
 }
@@ -102,14 +107,14 @@ bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQu
 
 keyspace::StripeSet Transaction::Stripes() const {
   keyspace::StripeSet stripes = queue.Stripes();
-  for (const Watch& watch : watches) stripes.AddKey(watch.key);
+  for (const keyspace::KeyWatch& watch : watches) stripes.AddKey(watch.key());
   return stripes;
 }
 
 void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
                               const keyspace::AccessContext& access) const {
-  for (const Watch& watch : watches) {
-    keyspace::Db(keyspace, watch.db, access).NoteExpired(watch.key);
+  for (const keyspace::KeyWatch& watch : watches) {
+    keyspace::Db(keyspace, watch.db(), access).NoteExpired(watch.key());
   }
   std::vector<int> positions;
   for (const auto& queued : queue.commands()) {
@@ -123,10 +128,13 @@ void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
   }
 }
 
-std::vector<raft::WatchedKey> Transaction::WatchedKeys() const {
-  std::vector<raft::WatchedKey> watched;
-  watched.reserve(watches.size());
-  for (const Watch& watch : watches) watched.push_back(watch.Record());
+raft::Watches Transaction::WatchedKeys() const {
+  raft::Watches watched{.since = unchanged_at, .keys = {}};
+  watched.keys.reserve(watches.size());
+  for (const keyspace::KeyWatch& watch : watches) {
+    watched.keys.push_back(
+        {.db = static_cast<uint64_t>(watch.db()), .existed = watch.existed(), .key = watch.key()});
+  }
   return watched;
 }
 

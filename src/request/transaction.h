@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "commands/core/command.h"
+#include "keyspace/watch.h"
 #include "raft/node/entry_codec.h"
 
 namespace kiwi::request {
@@ -95,36 +96,36 @@ class QueuedCommands {
   bool slow_ = false;
 };
 
-struct Watch {
-  int db = 0;
-  uint64_t index = 0;  // The last applied log index at the time of WATCH.
-  bool existed = false;
-  std::string key;
+// The value of raft::Watches::since for a transaction without a log record.
+inline constexpr uint64_t kNeverLogged = UINT64_MAX;
 
-  raft::WatchedKey Record() const {
-    return {.db = static_cast<uint64_t>(db), .index = index, .existed = existed, .key = key};
+// The hash and the equality of watches, by their key.
+struct ByWatchedKey {
+  size_t operator()(const keyspace::KeyWatch& watch) const {
+    return StringHash()(watch.key()) + static_cast<size_t>(watch.db());
   }
-  bool operator==(const Watch& other) const { return db == other.db && key == other.key; }
-  struct Hash {
-    size_t operator()(const Watch& watch) const {
-      return StringHash()(watch.key) + static_cast<size_t>(watch.db);
-    }
-  };
+  bool operator()(const keyspace::KeyWatch& a, const keyspace::KeyWatch& b) const {
+    return a.db() == b.db() && a.key() == b.key();
+  }
 };
 
 // The session builds a transaction, and EXEC moves it into the batch that runs it.
 struct Transaction {
   QueuedCommands queue;
-  std::unordered_set<Watch, Watch::Hash> watches;
+  std::unordered_set<keyspace::KeyWatch, ByWatchedKey, ByWatchedKey> watches;
   size_t watch_bytes = 0;
+  // If the transaction has a log record, no watched key had changed up to this entry. From then on
+  // only the record decides, because all nodes must agree.
+  uint64_t unchanged_at = kNeverLogged;
   // The batch index of the first elided WATCH in the current pass, if any. An elided WATCH
   // registers no keys (see batch.h).
   std::optional<size_t> elided_watch;
 
   // Adds a watch unless the key is already watched. The earlier watch is kept, because replacing it
   // would miss changes made between the two WATCH commands.
-  void AddWatch(Watch watch);
+  void AddWatch(keyspace::KeyWatch watch);
   void Unwatch();
+  bool WatchedKeyChanged() const;
   // Returns the size of the queued commands and watched keys, which is an upper bound on the size
   // of the log record.
   size_t bytes() const { return queue.bytes() + watch_bytes; }
@@ -135,7 +136,7 @@ struct Transaction {
   // The caller must hold the locks of all stripes in Stripes().
   void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   // Returns the watches in the form of the log record. The result points into `watches`.
-  std::vector<raft::WatchedKey> WatchedKeys() const;
+  raft::Watches WatchedKeys() const;
   // Appends the log record of the transaction's writes to `out`. Appends nothing if there are none.
   void AppendRecord(std::string* out) const;
 };

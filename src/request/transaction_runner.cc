@@ -125,26 +125,22 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
     return AnswerStatus(batch, request);
   }
 
-  const raft::LogIndex index = node_->applied_index();
-  // Wait until the entry with the client's last write is fully applied, or WATCH would mistake that
+  // Wait until the entry with the client's last write is fully applied, or EXEC could mistake that
   // write for a later change.
-  if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
+  if (node_->applied_index() < session.last_write() && !batch.pass.reads_refused)
+    return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
-  std::vector<Watch> watches;
+  std::vector<keyspace::KeyWatch> watches;
   for (const std::string_view key : batch.ArgsOf(request).subspan(1)) {
     keyspace::StripeSet stripes;
     stripes.AddKey(key);
     const StripeLock lock(*keyspace_, stripes, LockMode::kSharedBriefly, ThreadMayBlock());
     if (!lock.held()) return batch.MoveToWorker();
     if (reads_->SlotsChanged(batch)) return Step::kEndPass;
-    const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
-    watches.push_back({.db = request.db,
-                       .index = index,
-                       .existed = db.FindNoTouch(key) != nullptr,
-                       .key = std::string(key)});
+    watches.emplace_back(keyspace::Db(*keyspace_, request.db, reads_->Now(&due)), key);
   }
   if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
-  for (Watch& watch : watches) session.multi.AddWatch(std::move(watch));
+  for (keyspace::KeyWatch& watch : watches) session.multi.AddWatch(std::move(watch));
   return AnswerStatus(batch, request);
 }
 
@@ -201,6 +197,11 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
 
 Step TransactionRunner::Log(Batch& batch, Request& request) {
   request.transaction = std::make_unique<Transaction>(batch.session().multi.Take());
+  const raft::LogIndex applied = node_->applied_index();  // Read it before the watches.
+  if (request.transaction->WatchedKeyChanged()) {
+    return batch.Answer(request, [&](ReplyWriter& reply) { Run(batch, request, {}, 0, reply); });
+  }
+  if (request.transaction->queue.has_write()) request.transaction->unchanged_at = applied;
   request.transaction->AppendRecord(batch.NextRecord(request.transaction->Stripes()));
   batch.pass.slow |= request.transaction->slow();
   batch.LeaveToApplier(request, RequestState::kExec);
@@ -229,7 +230,12 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
   session.multi.executing = true;
   CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
   scope.NoteQueue(&exec.transaction->queue);
-  if (refusal.empty()) {
+  if (!refusal.empty()) {
+    reply.Error(refusal);
+  } else if (exec.transaction->unchanged_at == kNeverLogged &&
+             exec.transaction->WatchedKeyChanged()) {
+    reply.NullArray();
+  } else {
     std::vector<std::vector<std::string_view>> logged_args;
     const std::vector<TransactionStep> steps = StepsOfQueue(exec.transaction->queue, &logged_args);
     switch (CheckTransaction(*keyspace_, access, exec.transaction->WatchedKeys(), steps)) {
@@ -243,8 +249,6 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
         reply.Error(commands::kTransactionOverBudget);
         break;
     }
-  } else {
-    reply.Error(refusal);
   }
   scope.Finish(exec.transaction->queue.has_write() ? access.log_index : 0);
   session.multi.executing = false;

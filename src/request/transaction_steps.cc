@@ -1,32 +1,41 @@
 #include "request/transaction_steps.h"
 
-#include "base/hash.h"
+#include <algorithm>
+#include <vector>
+
 #include "keyspace/slot_states.h"
+#include "keyspace/watch.h"
 
 namespace kiwi::request {
 namespace {
 
-// Returns true if the key has changed between the WATCH and the point in time given by `access`.
-bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
-                       const raft::WatchedKey& watch) {
-  // The number of databases may have shrunk since WATCH.
-  if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
-  // Treat the key as changed if this shard no longer serves its hash slot, because another shard
-  // may have modified it.
-  if (keyspace.slots().hides(KeySlot(watch.key))) return true;
-  const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
-  return db.ChangedSince(watch.key, watch.index, watch.existed);
+// Returns true if a watched key has vanished or, for a log record, has changed since its proposal.
+bool AnyWatchFails(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
+                   const raft::Watches& watches) {
+  std::vector<keyspace::CheckedKey> keys;
+  for (const raft::WatchedKey& watch : watches.keys) {
+    // The number of databases may have shrunk since WATCH.
+    if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
+    const auto key = keyspace::HashedKey::Of(watch.key, keyspace.hash_seed());
+    // Another shard may have modified the key.
+    if (keyspace.slots().hides(key.slot)) return true;
+    const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
+    // Expiry counts as a change, even if no log entry has removed the key yet.
+    if (watch.existed && db.FindNoTouch(watch.key) == nullptr) return true;
+    if (watches.since != kNeverLogged) keys.push_back({.db = db.index(), .key = key});
+  }
+  if (keys.empty()) return false;
+  keyspace::FindChanged(keyspace, watches.since, keys);
+  return std::ranges::any_of(keys, &keyspace::CheckedKey::changed);
 }
 
 }  // namespace
 
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const keyspace::AccessContext& access,
-                                    std::span<const raft::WatchedKey> watches,
+                                    const raft::Watches& watches,
                                     std::span<const TransactionStep> steps) {
-  for (const raft::WatchedKey& watch : watches) {
-    if (WatchedKeyChanged(keyspace, access, watch)) return TransactionVerdict::kWatchedKeyChanged;
-  }
+  if (AnyWatchFails(keyspace, access, watches)) return TransactionVerdict::kWatchedKeyChanged;
   commands::TransactionEstimate estimate(keyspace, access);
   for (const TransactionStep& step : steps) {
     if (step.write != nullptr && !estimate.Add(*step.write, step.args, step.db)) {

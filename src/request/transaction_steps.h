@@ -32,7 +32,7 @@ enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget 
 // Decides whether the transaction runs. The decision depends only on its log record and the keys.
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const keyspace::AccessContext& access,
-                                    std::span<const raft::WatchedKey> watches,
+                                    const raft::Watches& watches,
                                     std::span<const TransactionStep> steps);
 
 // Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.

@@ -67,6 +67,11 @@ class ScanReply {
     ++count_;
   }
   void End(uint64_t cursor);
+  // Replies with an error instead if the scan has given up on `match`.
+  void End(uint64_t cursor, const KeyPattern& match) {
+    match.too_complex() ? Fail("ERR the pattern is too complex for this many elements")
+                        : End(cursor);
+  }
   // Removes all elements that were added, so that the scan can fail or be deferred.
   void TakeBack() { reply_.buffer().resize(begin_); }
   void Fail(std::string_view error) {

@@ -14,6 +14,7 @@
 #include "keyspace/object.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/watch.h"
 
 namespace kiwi::commands {
 namespace {
@@ -68,29 +69,24 @@ void RemoveExpired(Context& ctx) {
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  std::vector<keyspace::HashedKey> hashed;
-  hashed.reserve(keys.size());
+  std::vector<keyspace::CheckedKey> served;
+  served.reserve(keys.size());
   keyspace::Prefetch prefetch(ctx.keyspace);
   for (const std::string_view text : keys) {
     const auto key = keyspace::HashedKey::Of(text, ctx.keyspace.hash_seed());
     if (!ctx.keyspace.slots().serves(key.slot)) continue;
-    hashed.push_back(key);
+    served.push_back({.db = ctx.db.index(), .key = key});
     if (prefetch.full()) prefetch.Run();
     prefetch.Add(ctx.db.index(), key.slot, {.key = key.hash, .element = 0});
   }
   prefetch.Run();
-  const auto db_for = [&ctx](const keyspace::HashedKey& key) {
+  keyspace::FindChanged(ctx.keyspace, index, served);
+  int64_t gone = 0;
+  for (const auto& [db, key, changed] : served) {
     keyspace::AccessContext access = ctx.db.access();
     access.hashed_key = &key;
-    return keyspace::Db(ctx.keyspace, ctx.db.index(), access);
-  };
-  // Check all keys before deleting any. ChangedSince tracks changes by hash bucket rather than by
-  // key, so deleting one key can make another look changed.
-  std::erase_if(hashed, [&](const keyspace::HashedKey& key) {
-    return db_for(key).ChangedSince(key.text, index, /*existed=*/true);
-  });
-  int64_t gone = 0;
-  for (const keyspace::HashedKey& key : hashed) gone += db_for(key).Delete(key.text);
+    if (!changed) gone += keyspace::Db(ctx.keyspace, db, access).Delete(key.text);
+  }
   ctx.reply.Integer(gone);
 }
 

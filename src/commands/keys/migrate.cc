@@ -18,6 +18,7 @@
 #include "commands/core/spec.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/watch.h"
 #include "net/client/client.h"
 #include "net/tls/store.h"
 
@@ -85,6 +86,7 @@ bool ParseMigration(Context& ctx, Migration* migration) {
 
 struct DumpedKey {
   std::string key;
+  keyspace::KeyWatch watch;
   std::string ttl_ms;   // "0" if the key does not expire.
   std::string payload;  // Empty if the key is missing.
 };
@@ -97,13 +99,15 @@ std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& ke
     for (const std::string& key : keys) {
       const keyspace::Object* const object = db.Find(key);
       if (object == nullptr || object->ExpiredAt(db.display_ms())) {
-        dumped.push_back({.key = key, .ttl_ms = {}, .payload = {}});
+        dumped.push_back({.key = key, .watch = {db, key}, .ttl_ms = {}, .payload = {}});
         continue;
       }
       const int64_t left_ms =
           object->has_expiry() ? std::max<int64_t>(1, object->expire_at_ms() - db.display_ms()) : 0;
-      dumped.push_back(
-          {.key = key, .ttl_ms = std::to_string(left_ms), .payload = rdb::DumpKey(db, key)});
+      dumped.push_back({.key = key,
+                        .watch = {db, key},
+                        .ttl_ms = std::to_string(left_ms),
+                        .payload = rdb::DumpKey(db, key)});
     }
   });
   return dumped;
@@ -146,10 +150,13 @@ bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& targ
   return false;
 }
 
-// Deletes the local key unless it has changed since the log index `since`. Sets *changed to true if
-// the key was not deleted. Returns false after replying with an error.
-bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
-  const std::string_view args[] = {"_migrated", key, since};
+// Deletes the local key unless it has changed since it was dumped. Sets *changed to true if the key
+// was not deleted. Returns false after replying with an error.
+bool Remove(Context& ctx, const DumpedKey& key, bool* changed) {
+  const std::string since = std::to_string(ctx.server->keyspace->AppliedIndex());
+  *changed = key.watch.changed();
+  if (*changed) return true;
+  const std::string_view args[] = {"_migrated", key.key, since};
   const std::string reply = ctx.server->keyspace->Write(ctx.db.index(), args);
   *changed = reply != ":1\r\n";
   if (!reply.starts_with('-')) return true;
@@ -165,7 +172,6 @@ void Migrate(Context& ctx) {
   if (!ParseMigration(ctx, &migration)) return;
   std::unique_ptr<client::Client> target;
   for (int tries = 0; tries < kTries; ++tries) {
-    const std::string since = std::to_string(ctx.server->keyspace->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
     // Check the slot again, because it may have started moving to another shard since the command
     // was admitted.
@@ -182,7 +188,7 @@ void Migrate(Context& ctx) {
       if (!Send(ctx, key, migration.replace || tries > 0, *target)) return;
       if (migration.copy || key.payload.empty()) continue;
       bool changed = false;
-      if (!Remove(ctx, key.key, since, &changed)) return;
+      if (!Remove(ctx, key, &changed)) return;
       if (changed) migration.keys.push_back(key.key);
     }
     if (migration.keys.empty()) return ctx.reply.Ok();

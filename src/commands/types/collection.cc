@@ -3,12 +3,15 @@
 #include <algorithm>
 #include <cmath>
 #include <cstdlib>
+#include <memory>
 #include <string>
 #include <utility>
 
 #include "base/extended.h"
 #include "commands/core/args.h"
 #include "commands/core/blocking.h"
+#include "keyspace/types/hash_table.h"
+#include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
@@ -22,6 +25,12 @@ std::optional<int64_t> TimeoutAt(Args args, size_t at) {
   ArgParser parser(args, at);
   const int64_t timeout_ms = NextTimeoutMs(parser);
   return parser.ok() ? std::optional(timeout_ms) : std::nullopt;
+}
+
+void AddMatchingField(ScanReply& scan, const ScanOptions& options, keyspace::HashField pair) {
+  if (!options.match.Matches(pair.field)) return;
+  scan.Add(pair.field);
+  if (!options.names_only) scan.Add(pair.value);
 }
 
 }  // namespace
@@ -95,6 +104,36 @@ int64_t ParseCardLimit(ArgParser& parser) {
   while (parser.Eat("limit", 1)) limit = parser.IntAtLeast(0, "ERR LIMIT can't be negative");
   parser.Require(parser.done());
   return limit;
+}
+
+void ScanFields(Context& ctx, const keyspace::Object& object, const ScanOptions& options) {
+  const keyspace::LiveHash hash(ctx.db, object);
+  const keyspace::HashReader stored(object);
+  if (!IsLongScan(ctx, object, stored.size(), options.count)) {
+    const auto gives_up = [&] { return options.match.slow() && ctx.deferred != nullptr; };
+    ScanReply scan(ctx.reply);
+    const uint64_t next = hash.Scan(options.cursor, options.count, [&](keyspace::HashField pair) {
+      if (!gives_up()) AddMatchingField(scan, options, pair);
+    });
+    if (!gives_up()) return scan.End(next);
+    scan.TakeBack();
+  }
+  if (!ctx.deferred->Accepts()) return;
+  const std::optional<keyspace::ScanPage> page = hash.Page(options.cursor, options.count);
+  const std::shared_ptr<keyspace::FieldsImage> some =
+      page ? stored.table()->Hold(page->positions) : nullptr;
+  const auto all = page ? nullptr : std::make_shared<keyspace::HashCursor>(ctx.db, object);
+  const uint64_t next = page ? page->next : 0;
+  ctx.deferred->Add(ctx.reply, 0, [some, all, options, next](resp::ReplyWriter& reply) {
+    ScanReply scan(reply);
+    const auto add = [&](keyspace::HashField pair) {
+      if (!options.match.too_complex()) AddMatchingField(scan, options, pair);
+    };
+    if (all != nullptr) all->ForEach(add);
+    for (size_t i = 0; some != nullptr && i < some->count(); ++i) add(some->At(i));
+    scan.End(next, options.match);
+    return true;
+  });
 }
 
 }  // namespace kiwi::commands

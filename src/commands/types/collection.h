@@ -17,6 +17,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/scan_options.h"
 #include "keyspace/types/hash_value.h"
 
 namespace kiwi::commands {
@@ -100,6 +101,9 @@ inline bool IsLongScan(const Context& ctx, const keyspace::Object& object, size_
   const size_t steps = std::min(count, size);
   return size != 0 && IsLongRead(ctx, steps, steps * (object.memory_bytes() / size));
 }
+
+// Replies to an HSCAN, or to an SSCAN of a set that has fields (SetReader::has_fields).
+void ScanFields(Context& ctx, const keyspace::Object& object, const ScanOptions& options);
 
 // Returns true if making `count` random picks would be slow or produce a large reply, in which case
 // the reply should be deferred.

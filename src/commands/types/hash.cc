@@ -276,27 +276,6 @@ void Hrandfield(Context& ctx) {
       });
 }
 
-// Defers an HSCAN until the stripe locks are released. It visits the same positions as
-// HashReader::Scan would.
-void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) {
-  const size_t size = HashReader(object).size();
-  const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
-  const size_t begin = end - std::min(options.count, end);
-  const auto cursor = std::make_shared<HashCursor>(ctx.db, object, begin, end);
-  const bool with_values = !options.names_only;
-  ctx.deferred->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
-    ScanReply scan(reply);
-    cursor->ForEach([&](HashField pair) {
-      if (match.too_complex() || !match.Matches(pair.field)) return;
-      scan.Add(pair.field);
-      if (with_values) scan.Add(pair.value);
-    });
-    match.too_complex() ? scan.Fail("ERR the pattern is too complex for this many fields")
-                        : scan.End(cursor->begin());
-    return true;
-  });
-}
-
 void Hscan(Context& ctx) {
   ScanOptions options;
   if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
@@ -304,20 +283,8 @@ void Hscan(Context& ctx) {
   if (!FindHash(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kHash, &options)) return;
-  if (!IsLongScan(ctx, *object, HashReader(*object).size(), options.count)) {
-    std::vector<std::string_view> elements;
-    PayForExpired(ctx, *object, options.count);
-    const LiveHash hash(ctx.db, *object);
-    const uint64_t next = hash.Scan(options.cursor, options.count, [&](HashField pair) {
-      if (options.match.slow() && ctx.deferred != nullptr) return;
-      if (!options.match.Matches(pair.field)) return;
-      elements.push_back(pair.field);
-      if (!options.names_only) elements.push_back(pair.value);
-    });
-    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, elements);
-  }
-  if (!ctx.deferred->Accepts()) return;
-  DeferHscan(ctx, *object, options);
+  PayForExpired(ctx, *object, options.count);
+  ScanFields(ctx, *object, options);
 }
 
 // --- arguments of the form "FIELDS numfields field..." ---

@@ -233,24 +233,6 @@ void Srandmember(Context& ctx) {
   FieldPicker(ctx.reply, members, ctx.seed, /*with_values=*/false).Pick(count);
 }
 
-// Defers an SSCAN until the stripe locks are released. It visits the same positions as
-// SetReader::Scan would.
-void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) {
-  const size_t size = HashReader(object).size();
-  const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
-  const size_t begin = end - std::min(options.count, end);
-  const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, object, begin, end);
-  ctx.deferred->Add(ctx.reply, 0, [cursor, match = options.match](ReplyWriter& reply) {
-    ScanReply scan(reply);
-    cursor->ForEach([&](HashField pair) {
-      if (!match.too_complex() && match.Matches(pair.field)) scan.Add(pair.field);
-    });
-    match.too_complex() ? scan.Fail("ERR the pattern is too complex for this many members")
-                        : scan.End(cursor->begin());
-    return true;
-  });
-}
-
 void Sscan(Context& ctx) {
   ScanOptions options;
   if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
@@ -258,19 +240,14 @@ void Sscan(Context& ctx) {
   if (!FindSet(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kSet, &options)) return;
+  options.names_only = true;
   const SetReader set(*object);
-  const bool in_steps = ctx.deferred != nullptr && set.has_fields();
-  if (!IsLongScan(ctx, *object, set.size(), options.count) || !IsLargeSet(ctx, *object)) {
-    ScanReply scan(ctx.reply);
-    const uint64_t next = set.Scan(options.cursor, options.count, [&](std::string_view member) {
-      if (options.match.slow() && in_steps) return;
-      if (options.match.Matches(member)) scan.Add(member);
-    });
-    if (!options.match.slow() || !in_steps) return scan.End(next);
-    scan.TakeBack();
-  }
-  if (!ctx.deferred->Accepts()) return;
-  DeferSscan(ctx, *object, options);
+  if (set.has_fields()) return ScanFields(ctx, *object, options);
+  ScanReply scan(ctx.reply);
+  set.ForEach([&](std::string_view member) {
+    if (options.match.Matches(member)) scan.Add(member);
+  });
+  scan.End(0);
 }
 
 // --- intersections, unions and differences ---
@@ -298,7 +275,6 @@ bool AnyHas(std::span<const Object* const> sets, std::string_view member) {
 
 // Returns the size of the intersection of `sets`. Stops counting at `limit`, unless `limit` is 0.
 int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget* budget) {
-  constexpr size_t kPortion = 128;
   if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return 0;
   std::sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
     return SetReader(*a).size() < SetReader(*b).size();
@@ -311,7 +287,7 @@ int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget
   int64_t count = 0;
   uint64_t cursor = 0;
   do {
-    cursor = smallest.Scan(cursor, kPortion, [&](std::string_view member) {
+    cursor = smallest.VisitSome(cursor, [&](std::string_view member) {
       Spend(budget, CostOfLookups(member, sets.size()));
       count += std::all_of(others.begin(), others.end(),
                            [&](const SetReader& set) { return set.Contains(member); });

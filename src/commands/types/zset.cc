@@ -507,9 +507,21 @@ void Zscan(Context& ctx) {
   if (!FindZset(ctx, &object)) return;
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, Scanned::kZset, &options)) return;
-  // Cap COUNT, because a longer scan would delay writes. The client continues with the cursor.
-  const size_t count = std::min(options.count, kMaxStepsAtOnce);
   const ZsetReader set(*object);
+  const size_t count = options.count;
+  if (set.tree() != nullptr && keyspace::IsWholeScan(options.cursor, count, set.size()) &&
+      IsLongScan(ctx, *object, set.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto all = std::make_shared<ScoredRange>(set.tree()->Range(0, set.size()));
+    return ctx.deferred->Add(ctx.reply, 0, [all, options](ReplyWriter& reply) {
+      ScanReply scan(reply);
+      all->ForEach(/*reverse=*/false, [&](const ScoredMember& item) {
+        if (!options.match.too_complex()) AddIfMatching(scan, options, item);
+      });
+      scan.End(0, options.match);
+      return true;
+    });
+  }
   ScanReply scan(ctx.reply);
   const bool may_defer = ctx.deferred != nullptr;
   const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {

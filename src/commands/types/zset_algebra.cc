@@ -73,7 +73,7 @@ class Source {
   // position, or 0 after the last member.
   uint64_t VisitSome(uint64_t position, FunctionRef<void(std::string_view member)> visit) const {
     constexpr size_t kPortion = 128;
-    if (set_) return set_->Scan(position, kPortion, visit);
+    if (set_) return set_->VisitSome(position, visit);
     const uint64_t end = std::min<uint64_t>(size(), position + kPortion);
     if (position < end) {
       sorted_->ForEach(position, end, /*reverse=*/false,

@@ -3,9 +3,11 @@
 #include <algorithm>
 #include <cstring>
 #include <span>
+#include <utility>
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "keyspace/memory.h"
 #include "keyspace/mover.h"
 
@@ -81,6 +83,40 @@ uint32_t FieldIndex::Find(uint32_t hash, FunctionRef<bool(uint32_t position)> ma
     if (place.position_plus_1 == 0) return kNone;
     if (place.hash == hash && matches(place.position_plus_1 - 1)) return place.position_plus_1 - 1;
   }
+}
+
+// Homes rise with the hashes, and no probe passes an empty place. So at an empty place, everything
+// with an earlier home has been seen. Probes wrap around, and those entries come last.
+void FieldIndex::Collect(Segment* segment, uint32_t from, size_t count, std::vector<Place>* out) {
+  bool second_lap = false;
+  for (uint32_t i = segment->HomeOf(from);; i = segment->Next(i), second_lap |= i == 0) {
+    const Place place = segment->places()[i];
+    if (place.position_plus_1 == 0) {
+      if (second_lap || out->size() >= count) return;
+    } else if (place.hash >= from && (segment->HomeOf(place.hash) > i) == second_lap) {
+      out->push_back(place);
+    }
+  }
+}
+
+ScanPage FieldIndex::Scan(uint64_t cursor, size_t count, uint64_t seed) const {
+  constexpr uint64_t kHashes = uint64_t{1} << 32;
+  const uint64_t tag = Hash64("cursor", seed) >> 44;
+  count = std::clamp<size_t>(count, 1, kMaxStepsAtOnce);
+  std::vector<Place> found;
+  uint64_t from = cursor / kHashes == tag ? cursor % kHashes : 0;
+  while (from < kHashes && found.size() < count) {
+    Segment* const segment = SegmentFor(static_cast<uint32_t>(from));
+    Collect(segment, static_cast<uint32_t>(from), count, &found);
+    from = (from | ((kHashes >> segment->depth) - 1)) + 1;
+  }
+  std::ranges::sort(found, {}, [](Place p) { return std::pair(p.hash, p.position_plus_1); });
+  const uint64_t end = found.size() < count ? kHashes : uint64_t{found[count - 1].hash} + 1;
+  ScanPage page{.positions = {}, .next = end == kHashes ? 0 : tag * kHashes + end};
+  for (const Place place : found) {
+    if (place.hash < end) page.positions.push_back(place.position_plus_1 - 1);
+  }
+  return page;
 }
 
 void FieldIndex::Prefetch(uint32_t hash) const {

@@ -33,6 +33,17 @@ class StoredHash {
   static constexpr size_t kHashedBytesMax = 1024;
 };
 
+// One step of a scan over the elements of a collection.
+struct ScanPage {
+  std::vector<uint32_t> positions;
+  uint64_t next = 0;  // The cursor of the next page, below 2^52, or 0 after the last page.
+};
+
+// Returns true if a scan's first call asks for all `size` elements. As in Redis, it then gets them.
+inline bool IsWholeScan(uint64_t cursor, size_t count, size_t size) {
+  return cursor == 0 && count >= size;
+}
+
 class FieldIndex {
  public:
   static constexpr uint32_t kNone = 0xffffffff;
@@ -45,6 +56,13 @@ class FieldIndex {
   // Calls `matches` for the positions that are indexed under `hash`. Returns the first one for
   // which it is true, or kNone.
   uint32_t Find(uint32_t hash, FunctionRef<bool(uint32_t position)> matches) const;
+  // Returns the next `count` elements from `cursor` (0 at the start), but at most about 4096.
+  //
+  // The order is that of the hashes, and equal hashes share a page. So a scan returns each element
+  // that exists throughout exactly once, even if the collection is stored anew. A page does not
+  // depend on the layout of the index, which differs between nodes. A cursor that was made under
+  // another `seed`, as on another shard, restarts the scan.
+  ScanPage Scan(uint64_t cursor, size_t count, uint64_t seed) const;
   // Prefetches the cache line that Find(hash) reads first.
   void Prefetch(uint32_t hash) const;
   // Implements Body::Prefetch. place_of(position) returns a reference to the element's pointer.
@@ -96,6 +114,9 @@ class FieldIndex {
   Segment*& SegmentFor(uint32_t hash);
   Segment* SegmentFor(uint32_t hash) const;
   Place* PlaceOf(uint32_t hash, uint32_t position);
+  // Appends the segment's lowest hashes from `from` on, in any order. Stops once *out has at least
+  // `count` places, or the segment has no more.
+  static void Collect(Segment* segment, uint32_t from, size_t count, std::vector<Place>* out);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
   // Resize, Split and Replace free the segment that holds `hash`, and point the directory to its

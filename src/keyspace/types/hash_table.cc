@@ -4,6 +4,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <new>
+#include <numeric>
 #include <span>
 
 #include "keyspace/body_cursor.h"
@@ -108,6 +109,20 @@ size_t HashTable::Find(std::string_view field) const {
     return NodeAt(candidate)->field() == field;
   });
   return position == FieldIndex::kNone ? kNotFound : position;
+}
+
+ScanPage HashTable::Scan(uint64_t cursor, size_t count) const {
+  if (index_ != nullptr) return index_->Scan(cursor, count, hash_seed_);
+  ScanPage page{.positions = std::vector<uint32_t>(size_)};
+  std::iota(page.positions.begin(), page.positions.end(), 0);
+  return page;
+}
+
+std::unique_ptr<FieldsImage> HashTable::Hold(std::span<const uint32_t> positions) const {
+  std::vector<FieldNode*> nodes;
+  nodes.reserve(positions.size());
+  for (const uint32_t position : positions) nodes.push_back(NodeAt(position));
+  return std::make_unique<FieldsImage>(std::move(nodes));
 }
 
 void HashTable::Prefetch(uint64_t element_hash, int step) const {

@@ -6,6 +6,7 @@
 #include <atomic>
 #include <cstdint>
 #include <memory>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -84,6 +85,9 @@ class HashTable final : public PiecedBody {
   FieldRef Hold(size_t i) const { return FieldRef(NodeAt(i)->Ref()); }
   HashField At(size_t i) const { return {NodeAt(i)->field(), NodeAt(i)->value()}; }
   size_t Find(std::string_view field) const;
+  // Works like FieldIndex::Scan, but a small table has a single page.
+  ScanPage Scan(uint64_t cursor, size_t count) const;
+  std::unique_ptr<FieldsImage> Hold(std::span<const uint32_t> positions) const;
   const FieldExpiries* field_expiries() const override {
     return expiries_.size() == 0 ? nullptr : &expiries_;
   }

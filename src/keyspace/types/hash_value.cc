@@ -68,18 +68,7 @@ void HashReader::ForEach(FunctionRef<void(HashField)> visit) const {
   });
 }
 
-uint64_t HashReader::Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const {
-  const HashTable* table = TableOf(object_);
-  if (table == nullptr) {
-    ForEach(visit);
-    return 0;
-  }
-  uint64_t position = cursor == 0 ? table->size() : std::min<uint64_t>(cursor, table->size());
-  for (count = std::max<size_t>(count, 1); position > 0 && count > 0; --count) {
-    visit(table->At(--position));
-  }
-  return position;
-}
+const HashTable* HashReader::table() const { return TableOf(object_); }
 
 HashWriter::HashWriter(Db& db, std::string_view key)
     : HashWriter(db, key, Type::kHash,
@@ -449,13 +438,24 @@ std::optional<int64_t> LiveHash::GetExpiry(std::string_view field) const {
   return object_.has_expiring_fields() ? table().ExpiryAt(table().Find(field)) : kNoExpiry;
 }
 
+std::optional<ScanPage> LiveHash::Page(uint64_t cursor, size_t count) const {
+  if (TableOf(object_) == nullptr || IsWholeScan(cursor, count, table().size())) return {};
+  ScanPage page = table().Scan(cursor, count);
+  if (object_.has_expiring_fields())
+    std::erase_if(page.positions, [this](uint32_t position) { return !IsLive(position); });
+  return page;
+}
+
 uint64_t LiveHash::Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const {
-  const HashReader stored(object_);
-  if (!object_.has_expiring_fields()) return stored.Scan(cursor, count, visit);
-  size_t position = cursor == 0 ? stored.size() : std::min<size_t>(cursor, stored.size());
-  return stored.Scan(cursor, count, [&](HashField pair) {
-    if (IsLive(--position)) visit(pair);
+  if (const std::optional<ScanPage> page = Page(cursor, count)) {
+    for (const uint32_t position : page->positions) visit(table().At(position));
+    return page->next;
+  }
+  size_t position = 0;
+  HashReader(object_).ForEach([&](HashField pair) {
+    if (!object_.has_expiring_fields() || IsLive(position++)) visit(pair);
   });
+  return 0;
 }
 
 size_t LiveHash::CountExpired(size_t count_max) const {

@@ -19,6 +19,7 @@
 #include "keyspace/body.h"
 #include "keyspace/edit.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/types/field_index.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
@@ -50,11 +51,7 @@ class HashReader {
   std::optional<std::string_view> Get(std::string_view field) const;
   HashField At(size_t i) const;  // i < size(); O(1) when large, O(i) when packed
   void ForEach(FunctionRef<void(HashField)> visit) const;
-  // Visits about `count` fields from `cursor`, and returns the next cursor (0 at the end), like
-  // Db::Scan. Each field that exists throughout the scan is visited at least once; a packed hash is
-  // visited in one call. The scan runs from the last field to the first, because a deletion moves
-  // the last field into the gap.
-  uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
+  const HashTable* table() const;  // null for a packed hash
 
  private:
   const Object& object_;
@@ -181,8 +178,10 @@ class LiveHash {
   }
   // Returns the field's expiry time, kNoExpiry if it has none, or nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Works like HashReader::Scan, but does not visit expired fields. Skipped fields still count
-  // towards `count`.
+  // Returns the page of a scan, or nullopt if one call covers the whole hash (see IsWholeScan).
+  // Expired fields count towards `count`, but are left out.
+  std::optional<ScanPage> Page(uint64_t cursor, size_t count) const;
+  // Visits the fields of that page, and returns the next cursor (0 at the end).
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
   // Returns the number of expired fields that are still stored, but at most `count_max`.
   size_t CountExpired(size_t count_max) const;

@@ -135,11 +135,15 @@ void SetReader::ForEach(FunctionRef<void(std::string_view)> visit) const {
   for (size_t i = 0; i < ints_->size(); ++i) visit(Digits(ints_->At(i)));
 }
 
-uint64_t SetReader::Scan(uint64_t cursor, size_t count,
-                         FunctionRef<void(std::string_view)> visit) const {
-  if (!ints_) return fields_.Scan(cursor, count, [&](HashField pair) { visit(pair.field); });
-  ForEach(visit);
-  return 0;
+uint64_t SetReader::VisitSome(uint64_t position, FunctionRef<void(std::string_view)> visit) const {
+  constexpr size_t kPortion = 128;
+  if (ints_ || fields_.table() == nullptr) {
+    ForEach(visit);
+    return 0;
+  }
+  const size_t end = std::min<size_t>(size(), position + kPortion);
+  for (; position < end; ++position) visit(At(position));
+  return end < size() ? end : 0;
 }
 
 // --- writing ---

@@ -57,8 +57,9 @@ class SetReader {
   bool Contains(std::string_view member) const;
   std::string_view At(size_t i) const;  // i < size()
   void ForEach(FunctionRef<void(std::string_view)> visit) const;
-  // Works like HashReader::Scan.
-  uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(std::string_view)> visit) const;
+  // Visits some members from `position` (0 at first), and returns the next one (0 at the end). The
+  // set must not change between the calls.
+  uint64_t VisitSome(uint64_t position, FunctionRef<void(std::string_view)> visit) const;
   // Returns true if the set has a hash encoding, so that HashReader and its cursors can read it.
   bool has_fields() const { return !ints_; }
 

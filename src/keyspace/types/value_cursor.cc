@@ -26,8 +26,7 @@ HashCursor::HashCursor(Keyspace& keyspace, const Object& object, size_t begin, s
   }
 }
 
-HashCursor::HashCursor(const Db& db, const Object& object, size_t begin, size_t end)
-    : HashCursor(db.keyspace(), object, begin, end) {
+HashCursor::HashCursor(const Db& db, const Object& object) : HashCursor(db.keyspace(), object) {
   db.NoteAllFields(object);
   now_ms_ = db.access().expiry_ms();
   const FieldExpiries* const expiries = object.field_expiries();

@@ -42,13 +42,10 @@ class HashCursor {
   HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
   HashCursor(Keyspace& keyspace, const Object& object)
       : HashCursor(keyspace, object, 0, HashReader(object).size()) {}
-  // The constructors that take a Db skip the fields that have expired at db.access().expiry_ms().
-  HashCursor(const Db& db, const Object& object, size_t begin, size_t end);
-  HashCursor(const Db& db, const Object& object)
-      : HashCursor(db, object, 0, HashReader(object).size()) {}
+  // Skips the fields that have expired at db.access().expiry_ms().
+  HashCursor(const Db& db, const Object& object);
 
-  // Returns the number of fields that ForEach visits. For a cursor that skips expired fields, the
-  // result is correct only if the cursor's range is the whole hash.
+  // Returns the number of fields that ForEach visits.
   size_t size() const;
   size_t begin() const { return begin_; }
   void ForEach(FunctionRef<void(HashField)> visit);

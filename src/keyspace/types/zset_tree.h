@@ -119,8 +119,11 @@ class ZsetTree final : public Body {
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
   ScoredRange Range(size_t begin, size_t end) const { return {order_, begin, end}; }
-  // Returns the member at `position` in the unordered array, for ZSCAN. Requires position < size().
+  // Returns the member at `position` in the unordered array. Requires position < size().
   ScoredMember AtPosition(size_t position) const { return NodeAt(position)->item(); }
+  ScanPage Scan(uint64_t cursor, size_t count) const {
+    return index_.Scan(cursor, count, hash_seed_);
+  }
 
   void Add(const ScoredMember& item);  // The member must be absent.
   void SetScore(std::string_view member, double score);

@@ -195,17 +195,13 @@ void ZsetReader::ForEach(size_t begin, size_t end, bool reverse,
 
 uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
                           FunctionRef<void(const ScoredMember&)> visit) const {
-  if (tree_ == nullptr) {
-    for (const ScoredMember& item : items()) visit(item);
+  if (tree_ == nullptr || IsWholeScan(cursor, count, size())) {
+    ForEach(0, size(), /*reverse=*/false, visit);
     return 0;
   }
-  // Scan from the last position to the first. A removal moves the last member into the gap, so a
-  // forward scan could miss it.
-  uint64_t position = cursor == 0 ? size() : std::min<uint64_t>(cursor, size());
-  for (count = std::max<size_t>(count, 1); position > 0 && count > 0; --count) {
-    visit(tree_->AtPosition(static_cast<size_t>(--position)));
-  }
-  return position;
+  const ScanPage page = tree_->Scan(cursor, count);
+  for (const uint32_t position : page.positions) visit(tree_->AtPosition(position));
+  return page.next;
 }
 
 // --- writing ---

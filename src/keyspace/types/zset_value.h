@@ -82,7 +82,7 @@ class ZsetReader {
   // Visits the members with ranks in [begin, end), from the last to the first if `reverse`.
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(const ScoredMember&)> visit) const;
-  // Works like HashReader::Scan.
+  // Works like LiveHash::Scan.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const ScoredMember&)> visit) const;
   const ZsetTree* tree() const { return tree_; }  // null for a packed set
 

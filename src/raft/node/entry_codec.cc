@@ -193,13 +193,12 @@ void SealGuard(std::string* records, size_t spliced_bytes) {
   length.copy(records->data() + 1, length.size());
 }
 
-void AppendTransactionHeader(std::span<const WatchedKey> watches, size_t command_count,
-                             std::string* out) {
+void AppendTransactionHeader(const Watches& watches, size_t command_count, std::string* out) {
   out->push_back(static_cast<char>(RecordKind::kTransaction));
-  PutVarint(out, watches.size());
-  for (const WatchedKey& watch : watches) {
+  PutVarint(out, watches.keys.size());
+  if (!watches.keys.empty()) PutVarint(out, watches.since);
+  for (const WatchedKey& watch : watches.keys) {
     PutVarint(out, watch.db);
-    PutVarint(out, watch.index);
     out->push_back(static_cast<char>(watch.existed ? kExisted : 0));
     PutLengthPrefixed(out, watch.key);
   }
@@ -214,11 +213,11 @@ bool RecordReader::Damaged(const char* what) {
 bool RecordReader::ReadTransaction(std::string_view* in) {
   uint64_t count = 0;
   if (!GetVarint(in, &count) || count > in->size()) return Damaged("transaction header");
-  transaction_.watches.resize(count);
-  for (WatchedKey& watch : transaction_.watches) {
-    if (!GetVarint(in, &watch.db) || !GetVarint(in, &watch.index) || in->empty()) {
-      return Damaged("watched key");
-    }
+  Watches& watches = transaction_.watches;
+  watches.keys.resize(count);
+  if (count != 0 && !GetVarint(in, &watches.since)) return Damaged("transaction header");
+  for (WatchedKey& watch : watches.keys) {
+    if (!GetVarint(in, &watch.db) || in->empty()) return Damaged("watched key");
     watch.existed = (in->front() & kExisted) != 0;
     in->remove_prefix(1);
     if (!GetLengthPrefixed(in, &watch.key)) return Damaged("watched key");

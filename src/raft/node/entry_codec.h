@@ -98,16 +98,20 @@ struct CommandRecord {
   std::vector<std::string_view> args;  // at least one
 };
 
-// A key under WATCH. The transaction fails if the key has changed since entry `index`.
 struct WatchedKey {
   uint64_t db = 0;
-  uint64_t index = 0;
-  bool existed = false;
+  bool existed = false;  // At the time of WATCH.
   std::string_view key;
 };
 
+// The keys under WATCH. The transaction fails if one of them has changed since the entry `since`.
+struct Watches {
+  uint64_t since = 0;
+  std::vector<WatchedKey> keys;
+};
+
 struct TransactionRecord {
-  std::vector<WatchedKey> watches;
+  Watches watches;
   std::vector<CommandRecord> commands;
   size_t command_count = 0;  // Number of valid elements in `commands`; the rest are kept for reuse.
 };
@@ -144,8 +148,7 @@ void AppendOrigin(const Origin& origin, std::string* out);
 
 // Starts a kTransaction with its watches. Exactly command_count calls of AppendCommandBody must
 // follow.
-void AppendTransactionHeader(std::span<const WatchedKey> watches, size_t command_count,
-                             std::string* out);
+void AppendTransactionHeader(const Watches& watches, size_t command_count, std::string* out);
 void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out);
 
 // Identifies a command or transaction in the log. Its text form is INDEX:RECORD.

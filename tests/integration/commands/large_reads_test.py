@@ -159,6 +159,26 @@ def test_sort_stores_a_large_result(cluster, run):
     wait_equal(cluster.servers)
 
 
+@pytest.mark.parametrize("count", [10, 700])
+@pytest.mark.parametrize("scan, add", [("SSCAN", "SADD"), ("HSCAN", "HSET"), ("ZSCAN", "ZADD")])
+def test_a_scan_survives_a_collection_that_is_stored_anew(client, chance, scan, add, count):
+    names = [b"%d.5" % i for i in range(2000)]
+
+    def store():
+        chance.shuffle(names)
+        words = names if add == "SADD" else [name for name in names for _ in range(2)]
+        client.pipeline([(add, "new", *words), ("RENAME", "new", "k")])
+
+    cursor, seen = None, []
+    while cursor != b"0":
+        if len(seen) < 1500:
+            store()
+        cursor, page = client.command(scan, "k", cursor or 0, "COUNT", count)
+        seen += page if add == "SADD" else page[::2]
+    assert sorted(seen) == sorted(names)
+    assert client.command(scan, "k", 0, "COUNT", len(names))[0] == b"0"
+
+
 @in_every_context
 def test_a_large_scan_keeps_its_pattern(client, run):
     prefix = b"member-with-a-long-prefix:"

@@ -10,17 +10,17 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from testing.cluster import STEADY
 from testing.contexts import SCRIPT, in_multi
-from testing.resp import RespError, info, ok
+from testing.resp import RespError, encode, info, ok
+from testing.server import NO_DISK
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
 #   many 3          sets MANY keys in database 3
 #   restore x k     RESTORE under k of what DUMP answers for x
 #   outlive 300     waits until keys that were given so many milliseconds are past their time
-# Kiwi tracks changes by hash cell, so two keys of one stripe may abort each other's EXEC under some hash seeds
-# (keyspace::ModifiedCells). Every watched key here has a stripe to itself.
-MANY = 5000  # More keys than a flush checks one by one.
+MANY = 5000
 SCRIPTS = """
 watch k
 watch k; set x 1
@@ -232,6 +232,29 @@ def test_a_watch_after_a_write_of_its_pipeline_loses_no_update(cluster):
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(increment, cluster.servers * 2))
     assert cluster.leader().command("GET", "count") == b"180"
+
+
+@pytest.mark.parametrize("transactions", [300, pytest.param(100_000, marks=[pytest.mark.soak, pytest.mark.timeout(900)])])
+def test_other_keys_of_the_slot_abort_no_transaction(start_cluster, transactions):
+    cluster = start_cluster(STEADY | NO_DISK)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    watch = ("WATCH", *(f"{{shop}}account:{i}" for i in range(100)))
+    writes = [("INCR", f"{{shop}}counter:{i}") for i in range(100)]
+    with leader.client() as other, follower.client() as client:
+        for n in range(transactions):
+            ok(client.command(*watch))
+            other.send(b"".join(encode(*write) for write in writes))
+            assert client.pipeline(in_multi(("INCR", "done")))[-1] == [n + 1]
+            assert [other.read() for _ in writes] == [n + 1] * len(writes)
+
+
+def test_a_watch_outlasts_any_number_of_other_changes(node, client):
+    flood = "for i = 1, 70000 do redis.call('INCR', 'other') end"
+    for changed, reply in (("other", [1]), ("k", None)):
+        ok(client.command("WATCH", "k"))
+        ok(node.command("INCR", changed))
+        ok(node.command("EVAL", flood, 0))
+        assert client.pipeline(in_multi(("INCR", "done")))[-1] == reply
 
 
 def test_a_trim_that_removes_nothing_is_no_change(node, client):

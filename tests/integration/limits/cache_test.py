@@ -136,9 +136,6 @@ def test_reads_of_large_values_share_the_commits_of_their_pipeline(client):
     for read in short + deferred:
         alone = client.command(*read)
         replies, commits = commits_of(client, [("SET", "n", 1), read] * 20)
-        if read[0].endswith("SCAN"):  # A deferred scan has another order.
-            for _, elements in (alone, *replies[1::2]):
-                elements.sort()
         assert replies == ["OK", alone] * 20 and commits <= 10, read
 
 

@@ -1,6 +1,7 @@
 // The guarantees of SCAN, KEYS and RANDOMKEY under concurrent changes.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <map>
 #include <set>
 #include <string>
@@ -8,6 +9,7 @@
 
 #include "base/random.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/types/field_index.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
 
@@ -266,7 +268,7 @@ TEST(Hash, ScanVisitsStableFieldsDuringDeletions) {
   uint64_t cursor = 0;
   do {
     Db db = At(keyspace);
-    cursor = HashReader(*db.Find("h")).Scan(cursor, 10, [&](HashField field) {
+    cursor = LiveHash(db, *db.Find("h")).Scan(cursor, 10, [&](HashField field) {
       seen.insert(std::string(field.field));
     });
     HashWriter writer(db, "h");
@@ -274,6 +276,38 @@ TEST(Hash, ScanVisitsStableFieldsDuringDeletions) {
     writer.Set("new" + std::to_string(random.Below(100)), "v");
   } while (cursor != 0);
   for (int i = 0; i < 1000; ++i) ASSERT_TRUE(seen.contains("f" + std::to_string(i)));
+}
+
+// The layout of an index depends on its history, and so differs between nodes.
+TEST(FieldIndexScan, ReturnsPagesInHashOrderWhateverTheLayout) {
+  Random random(5);
+  for (const uint32_t size : {1u, 5u, 40u, 700u, 20'000u}) {
+    FieldIndex index;
+    std::vector<std::pair<uint32_t, uint32_t>> expected;
+    for (uint32_t position = 0; position < 2 * size; ++position) {
+      // The highest hashes wrap around, and some are equal.
+      const auto hash = static_cast<uint32_t>(random.OneIn(50) ? ~random.Below(9) : random.Next());
+      index.Insert(hash, position);
+      expected.emplace_back(hash, position);
+    }
+    for (; expected.size() > size; expected.pop_back())
+      index.Erase(expected.back().first, expected.back().second);
+    std::ranges::sort(expected);
+    size_t at = 0;
+    uint64_t cursor = 0;
+    do {
+      const size_t count = 1 + random.Below(random.OneIn(20) ? 3000 : 10);
+      const ScanPage page = index.Scan(cursor, count, /*seed=*/1);
+      size_t end = std::min(at + count, expected.size());
+      while (end < expected.size() && expected[end].first == expected[end - 1].first) ++end;
+      ASSERT_EQ(page.positions.size(), end - at) << size;
+      for (const uint32_t position : page.positions) ASSERT_EQ(position, expected[at++].second);
+      cursor = page.next;
+      ASSERT_LT(cursor, uint64_t{1} << 53);
+      ASSERT_EQ(index.Scan(cursor, 1, /*seed=*/2).positions[0], expected[0].second);
+    } while (cursor != 0);
+    EXPECT_EQ(at, expected.size());
+  }
 }
 
 // A hash's order depends on its history; the digest does not.

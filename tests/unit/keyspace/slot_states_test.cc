@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "base/random.h"
+#include "changed_since.h"
 #include "keyspace/change.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/key_cursor.h"
@@ -140,20 +141,25 @@ TEST_F(SlotStatesTest, HiddenChangesReachNoListener) {
 
 TEST_F(SlotStatesTest, WatchSeesOnlyTheSlotsThatMoved) {
   const uint64_t before = ++index_;
+  const KeyWatch leaving(Next(), "f");
+  const KeyWatch staying(Next(), "b");
   SetState("f", SlotState::kFrozen);
-  EXPECT_FALSE(Next().ChangedSince("f", before, /*existed=*/false));
+  EXPECT_FALSE(leaving.changed());
+  EXPECT_FALSE(ChangedSince(Next(), "f", before));
   SetState("f", SlotState::kForeign);
-  EXPECT_TRUE(Next().ChangedSince("f", before, /*existed=*/false));
+  EXPECT_TRUE(ChangedSince(Next(), "f", before));
+  EXPECT_TRUE(leaving.changed());
+  EXPECT_FALSE(staying.changed());
 
   const uint64_t moved = index_;
   for (int i = 0; i < 10'000; ++i) Put("{f}" + std::to_string(i));
   SetState("f", SlotState::kServed);
-  EXPECT_TRUE(Next().ChangedSince("f", moved, /*existed=*/false));
-  EXPECT_FALSE(Next().ChangedSince("b", before, /*existed=*/false));
+  EXPECT_TRUE(ChangedSince(Next(), "f", moved));
+  EXPECT_FALSE(ChangedSince(Next(), "b", before));
 
   const uint64_t back = index_;
   SetState("b", SlotState::kForeign);
-  EXPECT_FALSE(Next().ChangedSince("f", back, /*existed=*/false));
+  EXPECT_FALSE(ChangedSince(Next(), "f", back));
 }
 
 TEST_F(SlotStatesTest, CheckpointKeepsHiddenKeysMovesAndBytes) {

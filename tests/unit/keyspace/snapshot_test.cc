@@ -7,6 +7,7 @@
 #include <thread>
 #include <vector>
 
+#include "changed_since.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/impl.h"
@@ -270,14 +271,16 @@ TEST_F(Snapshot, WatchesStayExactAcrossATakeover) {
   Keyspace loaded(KeyspaceOptions{.databases = 2});
   Checkpointer loaded_checkpointer(&loaded, to.get());
   ASSERT_TRUE(loaded_checkpointer.Load(1).ok());
+  const KeyWatch watch(Db(receiver.keyspace, 0, {}), "changed meanwhile");
   receiver.checkpointer.TakeOver(loaded_checkpointer);
+  EXPECT_TRUE(watch.changed());
   for (const std::string key : {"changed meanwhile", "k77", "{one}5"}) {
     for (const uint64_t since : {100u, 1599u, 1600u}) {
-      EXPECT_EQ(Db(receiver.keyspace, 0, {}).ChangedSince(key, since, false),
-                Db(sender_.keyspace, 0, {}).ChangedSince(key, since, false));
+      EXPECT_EQ(ChangedSince(Db(receiver.keyspace, 0, {}), key, since),
+                ChangedSince(Db(sender_.keyspace, 0, {}), key, since));
     }
   }
-  EXPECT_TRUE(Db(receiver.keyspace, 0, {}).ChangedSince("changed meanwhile", 1599, false));
+  EXPECT_TRUE(ChangedSince(Db(receiver.keyspace, 0, {}), "changed meanwhile", 1599));
 }
 
 TEST_F(Snapshot, TakeoverAbortsPendingCheckpoint) {

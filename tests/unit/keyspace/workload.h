@@ -55,8 +55,8 @@ inline std::string Picture(Keyspace& keyspace) {
         set.ForEach(0, set.size(), /*reverse=*/false, [&](const ScoredMember& item) {
           picture.append(" ").append(item.member).append("=").append(std::to_string(item.score));
         });
-        set.Scan(0, set.size(),
-                 [&](const ScoredMember& item) { picture.append(" ").append(item.member); });
+        for (size_t i = 0; set.tree() != nullptr && i < set.size(); ++i)
+          picture.append(" ").append(set.tree()->AtPosition(i).member);
       } else if (object.type() == Type::kStream) {
         std::string saved;
         StringSink sink(&saved);

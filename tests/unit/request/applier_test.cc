@@ -70,8 +70,8 @@ std::string Command(uint64_t db, const std::vector<std::string_view>& args) {
 std::string TransactionOf(uint64_t watched_db, uint64_t db,
                           const std::vector<std::string_view>& args) {
   std::string record;
-  const raft::WatchedKey watch{.db = watched_db, .index = 1, .existed = false, .key = "none"};
-  raft::AppendTransactionHeader({&watch, 1}, 1, &record);
+  const raft::WatchedKey watch{.db = watched_db, .existed = false, .key = "none"};
+  raft::AppendTransactionHeader({.since = 1, .keys = {watch}}, 1, &record);
   raft::AppendCommandBody(db, args, &record);
   return record;
 }

@@ -5,6 +5,8 @@
 #include <string>
 #include <vector>
 
+#include "keyspace/types/string_value.h"
+
 namespace kiwi::request {
 namespace {
 
@@ -32,19 +34,24 @@ TEST(TransactionTest, IsSlowWithManyOrLargeCommands) {
   Queue({"SET", "key", std::string(10 << 20, 'x')}, &long_value);
   EXPECT_TRUE(long_value.slow());
 
+  keyspace::Keyspace keyspace({.databases = 1});
   Transaction watching;
-  for (int i = 0; i < 1000; ++i) watching.AddWatch({.db = 0, .key = std::to_string(i)});
+  for (int i = 0; i < 1000; ++i)
+    watching.AddWatch({keyspace::Db(keyspace, 0, {}), std::to_string(i)});
   EXPECT_TRUE(watching.slow());
 }
 
 TEST(TransactionTest, WatchesAKeyOnceInEachDatabase) {
+  keyspace::Keyspace keyspace({.databases = 2});
+  keyspace::Db db(keyspace, 0, {});
   Transaction transaction;
-  transaction.AddWatch({.db = 0, .existed = true, .key = "key"});
+  transaction.AddWatch({db, "key"});
   const size_t bytes = transaction.bytes();
-  transaction.AddWatch({.db = 0, .existed = false, .key = "key"});
+  keyspace::StringSet(db, "key", "value", keyspace::kNoExpiry);
+  transaction.AddWatch({db, "key"});
   EXPECT_EQ(transaction.bytes(), bytes);
-  EXPECT_TRUE(transaction.watches.begin()->existed);
-  transaction.AddWatch({.db = 1, .existed = true, .key = "key"});
+  EXPECT_TRUE(transaction.WatchedKeyChanged());
+  transaction.AddWatch({keyspace::Db(keyspace, 1, {}), "key"});
   EXPECT_EQ(transaction.watches.size(), 2U);
   transaction.Unwatch();
   EXPECT_EQ(transaction.bytes(), 0U);

@@ -11,8 +11,9 @@ std::string SomeRecords() {
   std::string out;
   const std::vector<std::string_view> set = {"SET", "key", std::string_view("a\0b", 3)};
   AppendCommand(3, set, &out);
-  const std::vector<WatchedKey> watches = {{.db = 1, .index = 77, .existed = true, .key = "w"},
-                                           {.db = 0, .existed = false, .key = ""}};
+  const Watches watches = {
+      .since = 77,
+      .keys = {{.db = 1, .existed = true, .key = "w"}, {.db = 0, .existed = false, .key = ""}}};
   AppendTransactionHeader(watches, 2, &out);
   AppendCommandBody(0, std::vector<std::string_view>{"INCR", "n"}, &out);
   AppendCommandBody(5, set, &out);
@@ -41,10 +42,10 @@ TEST(EntryCodec, RoundTripsEnvelopeAndRecords) {
   ASSERT_TRUE(reader.Next(&in));
   ASSERT_EQ(reader.kind(), RecordKind::kTransaction);
   const TransactionRecord& transaction = reader.transaction();
-  ASSERT_EQ(transaction.watches.size(), 2u);
-  EXPECT_EQ(transaction.watches[0].index, 77u);
-  EXPECT_TRUE(transaction.watches[0].existed);
-  EXPECT_FALSE(transaction.watches[1].existed);
+  ASSERT_EQ(transaction.watches.keys.size(), 2u);
+  EXPECT_EQ(transaction.watches.since, 77u);
+  EXPECT_TRUE(transaction.watches.keys[0].existed);
+  EXPECT_FALSE(transaction.watches.keys[1].existed);
   ASSERT_EQ(transaction.command_count, 2u);
   EXPECT_EQ(transaction.commands[0].args[0], "INCR");
   EXPECT_EQ(transaction.commands[1].db, 5u);

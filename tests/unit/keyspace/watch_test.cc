@@ -1,10 +1,17 @@
 // WATCH depends on every change being detected, even one that restores the old value.
+#include "keyspace/watch.h"
+
 #include <gtest/gtest.h>
 
+#include <deque>
+#include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "base/random.h"
+#include "base/thresholds.h"
+#include "changed_since.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/types/hash_value.h"
@@ -18,8 +25,11 @@ struct Watch {
   int db = 0;
   std::string key;
   uint64_t since = 0;
-  bool existed = false;
-  bool changed = false;  // according to the model
+  std::optional<KeyWatch> local;  // A restart ends it.
+  // According to the model:
+  bool changed = false;
+  bool swapped_in_or_out = false;
+  bool database_swapped = false;
 };
 
 class ChangedProperty : public ::testing::TestWithParam<uint64_t> {
@@ -32,32 +42,31 @@ class ChangedProperty : public ::testing::TestWithParam<uint64_t> {
   // One of the newest watches is checked, and a new one begins.
   void CheckAndWatch(Random& random, const Db& reader, const std::string& key, uint64_t index) {
     constexpr size_t kWatches = 200;
-    if (watches_.size() == kWatches) watches_.erase(watches_.begin());
-    watches_.push_back({.db = reader.index(),
-                        .key = key,
-                        .since = index,
-                        .existed = reader.FindNoTouch(key) != nullptr});
+    if (watches_.size() == kWatches) watches_.pop_front();
+    watches_.push_back(
+        {.db = reader.index(), .key = key, .since = index, .local = KeyWatch(reader, key)});
     const Watch& watch = watches_[random.Below(watches_.size())];
     const Db db(reader.keyspace(), watch.db, reader.access());
-    const bool changed = db.ChangedSince(watch.key, watch.since, watch.existed);
-    const bool expired = watch.existed && db.FindNoTouch(watch.key) == nullptr;
-    ASSERT_TRUE(changed || !(watch.changed || expired)) << watch.key << " at " << index;
-    ++checks_;
-    unnecessary_ += changed && !watch.changed && !expired;
+    ASSERT_EQ(ChangedSince(db, watch.key, watch.since),
+              watch.changed || watch.swapped_in_or_out || watch.database_swapped)
+        << watch.key << " at " << index;
+    if (!watch.local) return;
+    ASSERT_EQ(watch.local->changed(), watch.changed || watch.swapped_in_or_out)
+        << watch.key << " at " << index;
+  }
+  void EndLocalWatches() {
+    for (Watch& watch : watches_) watch.local.reset();
   }
 
-  std::vector<Watch> watches_;
-  int checks_ = 0;
-  int unnecessary_ = 0;
+  std::deque<Watch> watches_;
 };
 
-TEST_P(ChangedProperty, NeverMissesAChange) {
+TEST_P(ChangedProperty, FindsExactlyTheChanges) {
   Random random(GetParam());
   TestFiles files;
   auto keyspace = std::make_unique<Keyspace>(KeyspaceOptions{.databases = 2, .hash_seed = 1});
   auto checkpointer = std::make_unique<Checkpointer>(keyspace.get(), &files);
   ASSERT_TRUE(checkpointer->Load(1).ok());
-  // Large enough, in some runs, that a flush raises the floor instead of noting each key.
   const uint64_t keys = GetParam() % 2 == 0 ? 50 : 9000;
   for (uint64_t index = 1; index < 12000; ++index) {
     Db db(*keyspace, static_cast<int>(random.Below(2)),
@@ -67,14 +76,13 @@ TEST_P(ChangedProperty, NeverMissesAChange) {
     const auto note = [&] { Note(db.index(), key); };
     const uint64_t choice = random.Below(1000);
     if (choice == 0) {
-      db.ForEach([&](const Object& object) { Note(db.index(), object.key()); });
       db.Clear();
     } else if (choice == 1) {
-      for (const int other : {0, 1}) {
-        Db(*keyspace, other, db.access()).ForEach([&](const Object& object) {
-          Note(0, object.key());
-          Note(1, object.key());
-        });
+      for (Watch& watch : watches_) {
+        watch.database_swapped |=
+            db.size() + Db(*keyspace, 1 - db.index(), db.access()).size() > kMaxStepsAtOnce;
+        for (const int in : {0, 1})
+          watch.swapped_in_or_out |= Db(*keyspace, in, db.access()).Look(watch.key) != nullptr;
       }
       keyspace->SwapDatabases(0, 1, db.access());
     } else if (choice < 6) {
@@ -86,6 +94,7 @@ TEST_P(ChangedProperty, NeverMissesAChange) {
       }
       ASSERT_TRUE(checkpointer->Run().ok());
       if (choice < 4) {  // and restart
+        EndLocalWatches();
         checkpointer.reset();
         keyspace = std::make_unique<Keyspace>(KeyspaceOptions{.databases = 2});
         checkpointer = std::make_unique<Checkpointer>(keyspace.get(), &files);
@@ -119,69 +128,64 @@ TEST_P(ChangedProperty, NeverMissesAChange) {
     const Db reader(*keyspace, watched_db, {.now_ms = static_cast<int64_t>(index)});
     CheckAndWatch(random, reader, std::to_string(random.Below(keys)), index);
   }
-  // Keys that share a cell cause few false positives. Swapped databases cause more.
-  EXPECT_TRUE(unnecessary_ < checks_ / 50 || keys > 50) << unnecessary_;
+  EndLocalWatches();
 }
 
 INSTANTIATE_TEST_SUITE_P(Seeds, ChangedProperty, ::testing::Range<uint64_t>(0, 4));
 
-class ChangedSince : public ::testing::Test {
+class WatchTest : public ::testing::Test {
  protected:
-  Db At(uint64_t index, int db = 0, int64_t now_ms = 1) {
-    return Db(keyspace_, db, {.now_ms = now_ms, .log_index = index});
-  }
-  void Set(uint64_t index, const std::string& key, int db = 0, int64_t expire_at_ms = kNoExpiry) {
-    Db at = At(index, db);
-    StringSet(at, key, "v", expire_at_ms);
+  Db At(uint64_t index) { return Db(keyspace_, 0, {.now_ms = 1, .log_index = index}); }
+  void Set(uint64_t index, const std::string& key) {
+    Db at = At(index);
+    StringSet(at, key, "v", kNoExpiry);
   }
 
   Keyspace keyspace_{KeyspaceOptions{.databases = 2}};
 };
 
-TEST_F(ChangedSince, IsFalseForUntouchedKeys) {
-  Set(5, "watched");
-  EXPECT_TRUE(At(5).ChangedSince("watched", 4, false));
-  EXPECT_FALSE(At(5).ChangedSince("watched", 5, true));
-  Set(6, "{watched}other");
-  EXPECT_FALSE(At(6).ChangedSince("watched", 5, true)) << "the same slot, another cell";
-  At(7, 1).Clear();
-  Set(7, "watched", 1);
-  EXPECT_FALSE(At(7).ChangedSince("watched", 5, true)) << "the same key, another database";
+TEST_F(WatchTest, OnlyALocalWatchOutlastsTheRecentChanges) {
+  const KeyWatch watch(At(1), "{tag}watched");
+  for (size_t i = 0; i < RecentChanges::kCapacity; ++i) Set(2 + i, "{tag}" + std::to_string(i));
+  EXPECT_FALSE(ChangedSince(At(100'000), "{tag}watched", 1));
+  Set(100'000, "one too many");
+  EXPECT_TRUE(ChangedSince(At(100'001), "{tag}watched", 1));
+  EXPECT_FALSE(ChangedSince(At(100'001), "{tag}watched", 2));
+  EXPECT_FALSE(watch.changed());
 }
 
-TEST_F(ChangedSince, DetectsKeyThatWasCreatedAndDeleted) {
-  Set(6, "k");
-  EXPECT_TRUE(At(7).Delete("k"));
-  EXPECT_TRUE(At(8).ChangedSince("k", 5, false));
-  EXPECT_FALSE(At(8).ChangedSince("k", 7, false));
+TEST_F(WatchTest, ALargeSwapCountsForEveryKeyInFlight) {
+  for (size_t i = 0; i <= kMaxStepsAtOnce; ++i) Set(1, std::to_string(i));
+  const KeyWatch watch(At(1), "missing");
+  keyspace_.SwapDatabases(0, 1, At(2).access());
+  EXPECT_TRUE(ChangedSince(At(3), "missing", 1));
+  EXPECT_FALSE(ChangedSince(At(3), "missing", 2));
+  EXPECT_FALSE(watch.changed());
 }
 
-TEST_F(ChangedSince, FlushChangesNothingForAMissingKey) {
-  for (const int keys : {10, 10'000}) {  // each noted, or all at once
-    for (int i = 0; i < keys; ++i) Set(5, "k" + std::to_string(i));
-    At(8).Clear();
-    EXPECT_TRUE(At(8).ChangedSince("k1", 5, true));
-    EXPECT_FALSE(At(8).ChangedSince("missing", 5, false)) << keys;
-    EXPECT_TRUE(At(8).ChangedSince("k1", 4, false)) << "it came in between";
+TEST_F(WatchTest, WatchesOfOneKeyAreIndependent) {
+  const KeyWatch early(At(1), "k");
+  static_cast<void>(KeyWatch(At(1), "k"));
+  Set(2, "k");
+  const KeyWatch late(At(2), "k");
+  EXPECT_TRUE(early.changed());
+  EXPECT_FALSE(late.changed());
+  Set(3, "k");
+  EXPECT_TRUE(late.changed());
+}
+
+TEST(RecentChanges, ACheckpointForgetsTheSameChanges) {
+  RecentChanges original;
+  for (uint64_t i = 1; i <= RecentChanges::kCapacity + 10; ++i) original.Add(i * i, i);
+  RecentChanges loaded;
+  ASSERT_TRUE(loaded.Decode(original.Encode()));
+  for (RecentChanges* changes : {&original, &loaded}) {
+    changes->Add(7, 100'000);
+    EXPECT_FALSE(changes->ForEachSince(10, [](uint64_t) {}));
+    EXPECT_TRUE(changes->ForEachSince(11, [](uint64_t) {}));
   }
-}
-
-TEST_F(ChangedSince, KeyMaySwapInAndOut) {
-  for (const int keys : {10, 10'000}) {
-    for (int i = 0; i < keys; ++i) Set(5, "k" + std::to_string(i), 1);
-    keyspace_.SwapDatabases(0, 1, At(6).access());
-    keyspace_.SwapDatabases(0, 1, At(7).access());
-    EXPECT_TRUE(At(8).ChangedSince("k1", 5, false)) << keys;
-    At(5, 1).Clear();
-  }
-}
-
-TEST_F(ChangedSince, ExpiryCountsAndRemovalDoesNot) {
-  Set(5, "k", 0, 100);
-  EXPECT_TRUE(At(5, 0, 200).ChangedSince("k", 5, true)) << "expired and still there";
-  EXPECT_FALSE(At(6, 0, 200).Delete("k")) << "expired: it counts as missing";
-  EXPECT_TRUE(At(6, 0, 200).ChangedSince("k", 5, true));
-  EXPECT_FALSE(At(6, 0, 200).ChangedSince("k", 5, false)) << "it was expired when it was watched";
+  EXPECT_EQ(loaded.Encode(), original.Encode());
+  EXPECT_FALSE(loaded.Decode(original.Encode() + "x"));
 }
 
 }  // namespace
