@@ -424,7 +424,8 @@ std::vector<std::string> Loader::Warnings() const {
   }
   const bool expects_others = has_redis_conf_ || !values_[IndexOf("requirepass")].text.empty() ||
                               values_[IndexOf("protected-mode")].number == 0;
-  if (expects_others && places_[IndexOf("bind")].empty()) {
+  if (expects_others && places_[IndexOf("bind")].empty() &&
+      values_[IndexOf("runtime.container")].number == 0) {
     warnings.emplace_back(
         "bind is not set, so only this machine can connect; set bind to \"* -::*\" to listen on "
         "all addresses, as Redis does");

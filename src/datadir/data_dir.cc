@@ -139,11 +139,8 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   const Result<std::string> staged = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
-  // A node without a raft port bootstraps a single-node cluster automatically. The exception is a
-  // node with cluster-enabled that would start from a staged file, which makes it a clone. That
-  // node waits for an operator, because clients of the original cluster could otherwise be routed
-  // to the clone.
-  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
+  // A node without a raft port bootstraps a single-node cluster automatically.
+  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.clone_waits)) {
     identity::NodeView self{.self = options.self, .staged = staged_name_};
     self.self.id = options.node.core.id;
     self.self.disk_id = identity_.disk;

@@ -34,7 +34,9 @@ struct DataDirOptions {
   // This node's entry in the membership. A node without data and without a raft port bootstraps a
   // cluster of its own.
   raft::Member self;
-  bool cluster_enabled = false;
+  // A clone does not bootstrap by itself, because the cluster clients of its original could be
+  // routed to it.
+  bool clone_waits = false;
   std::string dir = "data";
   std::string log_dir;  // The default is <dir>/log.
   // The storage engine of the log and the checkpoints. "memory" selects the cache mode.

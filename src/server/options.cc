@@ -269,7 +269,7 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
       self.id, membership::ReadOwnId(options->engine.dir, options->engine.cache_mode(), self.id));
   options->engine.node.core.id = options->audit.node_id = self.id;
   options->client_address = membership::ClientAddressOf(self);
-  options->cluster_enabled = options->engine.cluster_enabled = member.cluster_enabled;
+  options->cluster_enabled = options->engine.clone_waits = member.cluster_enabled;
   if (member.port == 0) return {};
   if (member.secrets.empty() && options->peers.sets_users) {
     KIWI_LOG(kWarn,

@@ -25,6 +25,7 @@
 #include "base/build.h"
 #include "base/check.h"
 #include "base/fault/poison.h"
+#include "base/host.h"
 #include "base/log.h"
 #include "base/process.h"
 #include "base/runtime/service.h"
@@ -228,6 +229,19 @@ void WarnOfRedisFiles(const config::Config& config, const std::string& adopted) 
   }
 }
 
+void WarnIfOpenToAll(const AcceptorOptions& options, const acl::AclUsers& users) {
+  const auto is_local = [](const std::string& address) {
+    return address == "localhost" || IsLoopbackAddress(address.substr(address.starts_with('-')));
+  };
+  const auto& rules = users.Default()->rules;
+  if (options.protected_mode || !rules.nopass || !rules.on ||
+      std::ranges::all_of(options.listener.bind, is_local))
+    return;
+  KIWI_LOG(kWarn,
+           "no password is set, so whoever can reach this server can read and change all data; set "
+           "requirepass, unless the network is private");
+}
+
 void LogCacheMode(const config::Config& config) {
   KIWI_LOG(kInfo, "running as a cache, nothing is stored on disk maxmemory={} policy={}",
            config.GetNumber("maxmemory"), config.GetText("maxmemory-policy"));
@@ -309,6 +323,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (line.restore_from.empty()) {
     adoption = backup::FindAdoption(config, options.engine);
     WarnOfRedisFiles(config, adoption ? adoption->path : "");
+    // Adopted data take the place of their server, so its clients are meant to find them.
+    if (adoption) options.engine.clone_waits = false;
   }
   if (options.engine.cache_mode()) LogCacheMode(config);
   commands::Renames::SetLocal(options.renames);
@@ -373,6 +389,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   int received =
       WaitForEnd(signals, options.tls.get(), [&parts] { return !parts.client_gate.loading(); });
   if (received == 0) {
+    WarnIfOpenToAll(options.acceptor, parts.users);
     service.AnnounceReady();
     for (const std::string& address : parts.acceptor.ports().addresses()) {
       KIWI_LOG(kInfo, "ready to accept connections address={}", address);

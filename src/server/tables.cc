@@ -4,7 +4,7 @@
 
 #include "commands/core/spec.h"
 #include "config/table.h"
-#include "server/cache_defaults.h"
+#include "server/derived_defaults.h"
 #include "server/options.h"
 
 namespace kiwi::commands {
@@ -95,7 +95,7 @@ void InstallTables() {
   commands::SetFamilySource(commands::AllFamilies);
   config::SetFeatureOptions({.add_rows = AddFeatureOptions,
                              .find_conflicts = FindFeatureConflicts,
-                             .derive_defaults = DeriveCacheDefaults});
+                             .derive_defaults = DeriveServerDefaults});
 }
 
 }  // namespace kiwi::server

@@ -5,6 +5,7 @@ The image compiles the release build. With PREBUILT=1, it takes the build under 
 import json
 import os
 import pathlib
+import re
 import secrets
 import shutil
 
@@ -13,12 +14,15 @@ import pytest
 from containers import LIMITS, SECONDS, Podman
 from testing import debian, paths
 from testing.debian import run
+from testing.resp import ok
+from testing.server import Reference
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.soak
-COMPOSE = [paths.ROOT / ".cache/compose/bin/docker-compose", "--env-file", os.devnull,
-           "--file", paths.ROOT / "utils/deploy/compose/compose.yaml"]
-USER = 10001
+ENGINE = [paths.ROOT / ".cache/compose/bin/docker-compose", "--env-file", os.devnull]
+COMPOSE = [*ENGINE, "--file", paths.ROOT / "utils/deploy/compose/compose.yaml"]
+DROP_IN = pathlib.Path(__file__).with_name("drop_in") / "compose.yaml"
+USER = 999
 NODES = {"kiwi1": 7001, "kiwi2": 7002, "kiwi3": 7003}
 SECRETS = {name: secrets.token_hex(16) for name in ("CLIENT_PASSWORD", "RAFT_SECRET", "METRICS_TOKEN",
                                                     "GRAFANA_PASSWORD")}
@@ -67,25 +71,23 @@ def cli(podman, port, *words):
     return podman.beside(paths.reference("redis-cli"), "--no-auth-warning", "-p", port, *words, check=False)
 
 
-def test_the_image_has_no_build_tools_and_a_folder_for_its_user(podman):
-    config = json.loads(podman("image", "inspect", "kiwi"))[0]["Config"]
-    assert (config["User"], list(config["Volumes"])) == (f"{USER}:{USER}", ["/data"])
-    podman("run", "--rm", "--entrypoint=sh", "kiwi", "-ec", "test -O /data; test ! -e /usr/bin/g++; test ! -e /kiwi")
+def test_the_image_has_no_build_tools(podman):
+    podman("run", "--rm", "kiwi", "sh", "-ec", "test ! -e /usr/bin/g++; test ! -e /kiwi")
 
 
 def test_a_container_serves_as_process_1_and_keeps_its_data(podman):
     def start(*variables):
-        podman("run", "--detach", "--replace", "--name=single", "--read-only", "--cap-drop=ALL",
-               "--volume=single:/data", "--publish=127.0.0.1:6379:6379",
-               *(f"--env={variable}" for variable in variables), "kiwi")
-        wait_until("the health check passes", lambda: podman.healthy("single"), SECONDS, 0.5)
+        podman("run", "--detach", "--replace", "--name=single", "--read-only", "--volume=single:/data",
+               "--publish=127.0.0.1:6379:6379", *(f"--env={variable}" for variable in variables), "kiwi")
+        wait_until("it is ready", lambda: "ready to accept" in podman("logs", "single"), SECONDS, 0.5)
+        return "no password is set" in podman("logs", "single")
 
-    start("KIWI_PORT=tcp://192.0.2.9:6379", "KIWI_SERVICE_HOST=192.0.2.9")
-    assert "DENIED" in cli(podman, 6379, "PING")
+    assert start("KIWI_PORT=tcp://192.0.2.9:6379", "KIWI_SERVICE_HOST=192.0.2.9")
+    assert cli(podman, 6379, "PING") == "PONG"
     podman("stop", "--time=30", "single")
     assert podman("wait", "single") == "0"
 
-    start("KIWI_REQUIREPASS=hush", "KIWI_MAXMEMORY=1gb")
+    assert not start("KIWI_REQUIREPASS=hush", "KIWI_MAXMEMORY=1gb")
     assert cli(podman, 6379, "-a", "hush", "SET", "greeting", "hello") == "OK"
     assert {"process_id:1", f"maxmemory:{1 << 30}"} <= set(cli(podman, 6379, "-a", "hush", "INFO").split())
     podman("kill", "single")
@@ -94,6 +96,54 @@ def test_a_container_serves_as_process_1_and_keeps_its_data(podman):
     assert cli(podman, 6379, "-a", "hush", "GET", "greeting") == "hello"
     cli(podman, 6379, "-a", "hush", "SHUTDOWN")
     assert podman("wait", "single") == "0"
+
+
+def test_a_server_that_cannot_leave_root_does_not_start(podman):
+    assert "does not run as root" in podman("run", "--rm", "--cap-drop=ALL", "kiwi", check=False)
+
+
+def leave_valkey_volume(volume, owner, with_aof):
+    """Lets Valkey write a key into the folder. With an AOF, the key is only in its increment."""
+    with Reference({"dir": volume, "appendonly": "yes" if with_aof else "no"}) as valkey:
+        ok(valkey.command("SAVE"))
+        ok(valkey.command("SET", "old", "kept"))
+        if not with_aof:
+            ok(valkey.command("SAVE"))
+    run("chown", "-R", f"{owner}:{owner}", volume)
+    run("chmod", "-R", "go-rwx", volume)
+
+
+@pytest.mark.parametrize("name", re.findall(r"^  ([a-z0-9-]+):$", DROP_IN.read_text(), re.MULTILINE))
+def test_a_service_that_was_written_for_redis_or_valkey_works(podman, tmp_path, name):
+    service = read_yaml(DROP_IN)["services"][name]
+    expected = {"owner": USER, "aof": False, "keeps": True, "password": None, "port": 6379} | service.get("x-test", {})
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    leave_valkey_volume(volume, expected["owner"], expected["aof"])
+    override = tmp_path / "override.json"
+    override.write_text(json.dumps({"services": {name: {"image": "kiwi", "ulimits": LIMITS}}}))
+    variables = {"VOLUME": str(volume), "REDIS_PASSWORD": "hush"}
+
+    def compose(*words):
+        return podman.beside(*ENGINE, "--file", DROP_IN, "--file", override, *words, variables=variables)
+
+    def remote(*words):
+        login = ("--no-auth-warning", "-a", expected["password"]) if expected["password"] else ()
+        return podman("run", "--rm", "--network=drop-in_default", "kiwi", "redis-cli", "-h", name,
+                      "-p", expected["port"], *login, *words, check=False)
+    container = f"drop-in-{name}-1"
+    try:
+        for turn in ("first", "second"):
+            compose("up", "--detach", "--force-recreate", name)
+            wait_until("it serves", lambda: remote("PING") == "PONG", SECONDS, 0.2)
+            assert "healthcheck" not in service or podman.healthy(container)
+            assert remote("GET", "old") == ("kept" if expected["keeps"] else "")
+            assert remote("INCR", "starts") == ("2" if expected["keeps"] and turn == "second" else "1")
+        process = re.search(r"process_id:(\d+)", remote("INFO", "server"))[1]
+        assert podman("exec", container, "grep", "^Uid:", f"/proc/{process}/status").split()[1] != "0"
+    finally:
+        (tmp_path / "container.log").write_text(podman("logs", container, check=False))
+        compose("down", "--timeout=1")
 
 
 @pytest.mark.parametrize("missing", SECRETS)

@@ -157,7 +157,6 @@ class SimulatedShards {
                     .raft_host = address.host,
                     .raft_port = address.port,
                     .feature_level = raft::kBaseFeatureLevel};
-    options.cluster_enabled = true;
     options.dir = dir_.Child(std::to_string(id));
     options.log_engine = Node::kOnDisk ? "segments" : "memory";
     options.node.core.id = 1;

@@ -100,6 +100,11 @@ def test_an_interrupted_adoption_is_repeated(start_node, tmp_path):
     assert start_node(folder=tmp_path).command("GET", "order") == b"old"
 
 
+def test_a_single_node_in_cluster_mode_serves_what_it_adopts(start_node, tmp_path):
+    (tmp_path / "dump.rdb").write_bytes(RDB)
+    assert start_node({"cluster-enabled": "yes"}, folder=tmp_path).command("GET", "order") == b"old"
+
+
 def test_declined_persistence_needs_no_disk_unless_the_node_has_data(start_node, tmp_path):
     declined = {"save": "", "appendonly": "no"}
     (tmp_path / "dump.rdb").write_bytes(RDB)

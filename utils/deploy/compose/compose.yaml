@@ -6,6 +6,12 @@ x-node: &node
   restart: unless-stopped
   # This is longer than the server's shutdown-timeout.
   stop_grace_period: 30s
+  healthcheck:
+    test: [CMD, curl, -fsS, --noproxy, "*", "http://127.0.0.1:9722/readyz"]
+    interval: 10s
+    timeout: 5s
+    start_period: 10m
+  user: "999:999"
   read_only: true
   # kiwi-ctl needs a scratch folder to check a backup.
   tmpfs: [/tmp]
@@ -22,6 +28,7 @@ x-options: &options
   # Nodes that have lost all their data stay uninitialized, instead of bootstrapping an empty cluster.
   KIWI_RAFT_BOOTSTRAP: "no"
   KIWI_METRICS_BIND: 0.0.0.0
+  KIWI_METRICS_PORT: 9722
   KIWI_METRICS_TOKEN: ${METRICS_TOKEN:?see docs/guides/install.md}
   # kiwi-ctl reads this variable.
   REDISCLI_AUTH: ${CLIENT_PASSWORD}

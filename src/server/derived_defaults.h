@@ -1,5 +1,5 @@
-// The defaults of the cache mode, which let `storage.backend memory` alone make a cache that fits
-// its container (docs/guides/cache.md).
+// The defaults that depend on other options. They let `storage.backend memory` alone make a cache
+// that fits its container (docs/guides/cache.md), and the image act like those of Redis and Valkey.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,7 @@ namespace kiwi::server {
 uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint);
 
 // Implements config::FeatureOptions::derive_defaults. Reads the limit of the process's cgroup.
-std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values,
-                                                        config::IsConfigured configured);
+std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config::Value> values,
+                                                         config::IsConfigured configured);
 
 }  // namespace kiwi::server

@@ -1,4 +1,4 @@
-#include "server/cache_defaults.h"
+#include "server/derived_defaults.h"
 
 #include <algorithm>
 #include <array>
@@ -30,17 +30,9 @@ bool DeclinesPersistence(std::span<const config::Value> values, config::IsConfig
              configured);
 }
 
-}  // namespace
-
-// The remaining third is for the log, the clients' buffers and the allocator's slack.
-uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint) {
-  const uint64_t usable = limit_bytes - std::min(kProgramBytes, limit_bytes / 2);
-  return usable / 3 * (holds_checkpoint ? 1 : 2);
-}
-
-std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::Value> values,
-                                                        config::IsConfigured configured) {
-  const datadir::DataDirOptions disk = config::ReadValues(datadir::DataDirRows, values);
+std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions& disk,
+                                                  std::span<const config::Value> values,
+                                                  config::IsConfigured configured) {
   if (!disk.cache_mode()) {
     // Such a node keeps the other defaults of Redis, so it evicts nothing unless told to.
     if (DeclinesPersistence(values, configured) && datadir::IsUninitialized(datadir::PlaceOf(disk)))
@@ -72,6 +64,28 @@ std::vector<config::DerivedDefault> DeriveCacheDefaults(std::span<const config::
   const auto log_bytes =
       std::max<uint64_t>({wanted, node.checkpoints.growth_bytes, node.max_entry_bytes});
   defaults.push_back({"raft.log-max-bytes", std::to_string(log_bytes)});
+  return defaults;
+}
+
+}  // namespace
+
+// The remaining third is for the log, the clients' buffers and the allocator's slack.
+uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint) {
+  const uint64_t usable = limit_bytes - std::min(kProgramBytes, limit_bytes / 2);
+  return usable / 3 * (holds_checkpoint ? 1 : 2);
+}
+
+std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config::Value> values,
+                                                         config::IsConfigured configured) {
+  datadir::DataDirOptions disk = config::ReadValues(datadir::DataDirRows, values);
+  if (values[config::IndexOf("runtime.container")].number == 0)
+    return CacheDefaults(disk, values, configured);
+  if (!configured("dir")) disk.dir = ".";
+  std::vector<config::DerivedDefault> defaults = CacheDefaults(disk, values, configured);
+  defaults.push_back({"dir", "."});
+  defaults.push_back({"bind", "* -::*"});
+  if (values[config::IndexOf("raft.port")].number == 0)
+    defaults.push_back({"protected-mode", "no"});
   return defaults;
 }
 
