@@ -112,7 +112,8 @@ size_t HashTable::Find(std::string_view field) const {
 }
 
 ScanPage HashTable::Scan(uint64_t cursor, size_t count) const {
-  if (index_ != nullptr) return index_->Scan(cursor, count, hash_seed_);
+  // Whether a small table has an index depends on its history, which differs between nodes.
+  if (size_ > kScannedFieldsMax) return index_->Scan(cursor, count, hash_seed_);
   ScanPage page{.positions = std::vector<uint32_t>(size_)};
   std::iota(page.positions.begin(), page.positions.end(), 0);
   return page;
