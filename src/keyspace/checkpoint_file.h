@@ -30,7 +30,7 @@ struct StoredMeta {
   struct StoredDatabase {
     uint64_t keys = 0;
     uint64_t unused = 0;      // Only the backups of 0.10 set it.
-    uint64_t swapped_at = 0;  // The log index of the last SWAPDB.
+    uint64_t swapped_at = 0;  // The log index of the last large SWAPDB.
     static auto Fields(auto& d) { return std::tie(d.keys, d.unused, d.swapped_at); }
   };
 

@@ -101,7 +101,7 @@ struct Keyspace::Impl {
 
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
-  std::vector<uint64_t> swapped_at;    // by logical index: the entry of the last SWAPDB, or 0
+  std::vector<uint64_t> swapped_at;    // by logical index: the entry of the last large SWAPDB
   std::atomic<int> database_count{0};  // databases.size(), readable without a stripe lock
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;
@@ -111,10 +111,10 @@ struct Keyspace::Impl {
 constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }
 
 // A SCAN cursor is a position in key order: the slot, followed by the top bits of the hash. Keys
-// that share these bits are visited together. Clients store cursors in signed integers and doubles,
-// so every cursor is below 2^53.
-inline constexpr int kCursorHashBits = 39;
-static_assert((uint64_t{kSlotCount} << kCursorHashBits) <= (uint64_t{1} << 53));
+// that share these bits are visited together. Lua prints only 14 digits of a number, so every
+// cursor is below 10^14.
+inline constexpr int kCursorHashBits = 32;
+static_assert((uint64_t{kSlotCount} << kCursorHashBits) <= 100'000'000'000'000);
 
 constexpr uint64_t MakeCursor(uint64_t slot, uint64_t hash) {
   return slot << kCursorHashBits | hash >> (64 - kCursorHashBits);

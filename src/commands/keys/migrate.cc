@@ -1,9 +1,9 @@
 // MIGRATE: moves keys to another server, Kiwi or Redis.
 //
 // The network transfer cannot run in the applier, so unlike in Redis, other clients may change a
-// key while it is in transit. The handler notes the applied log index, dumps the key and sends it.
-// It then logs `_migrated`, which deletes the key only if it has not changed since that index. If
-// the key has changed, the handler sends it again, so the concurrent write is not lost.
+// key while it is in transit. The handler watches the key, dumps it and sends it. It then logs
+// `_migrated`, which deletes the key only if it has not changed (keyspace/watch.h). If the key has
+// changed, the handler sends it again, so the concurrent write is not lost.
 #include <algorithm>
 #include <string>
 #include <utility>

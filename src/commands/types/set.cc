@@ -25,7 +25,6 @@ namespace {
 using keyspace::HashCursor;
 using keyspace::HashField;
 using keyspace::HashImage;
-using keyspace::HashReader;
 using keyspace::MembersAsFields;
 using keyspace::Object;
 using keyspace::SetReader;

@@ -101,7 +101,7 @@ void FieldIndex::Collect(Segment* segment, uint32_t from, size_t count, std::vec
 
 ScanPage FieldIndex::Scan(uint64_t cursor, size_t count, uint64_t seed) const {
   constexpr uint64_t kHashes = uint64_t{1} << 32;
-  const uint64_t tag = Hash64("cursor", seed) >> 44;
+  const uint64_t tag = Hash64("cursor", seed) >> 50;
   count = std::clamp<size_t>(count, 1, kMaxStepsAtOnce);
   std::vector<Place> found;
   uint64_t from = cursor / kHashes == tag ? cursor % kHashes : 0;

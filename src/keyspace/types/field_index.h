@@ -36,7 +36,8 @@ class StoredHash {
 // One step of a scan over the elements of a collection.
 struct ScanPage {
   std::vector<uint32_t> positions;
-  uint64_t next = 0;  // The cursor of the next page, below 2^52, or 0 after the last page.
+  // The cursor of the next page, or 0 after the last. It has at most 14 digits, which Lua prints.
+  uint64_t next = 0;
 };
 
 // Returns true if a scan's first call asks for all `size` elements. As in Redis, it then gets them.

@@ -85,7 +85,8 @@ class HashTable final : public PiecedBody {
   FieldRef Hold(size_t i) const { return FieldRef(NodeAt(i)->Ref()); }
   HashField At(size_t i) const { return {NodeAt(i)->field(), NodeAt(i)->value()}; }
   size_t Find(std::string_view field) const;
-  // Works like FieldIndex::Scan, but a small table has a single page.
+  // Works like FieldIndex::Scan, but a small table has a single page. So the scan of a table that
+  // shrinks may repeat fields.
   ScanPage Scan(uint64_t cursor, size_t count) const;
   std::unique_ptr<FieldsImage> Hold(std::span<const uint32_t> positions) const;
   const FieldExpiries* field_expiries() const override {

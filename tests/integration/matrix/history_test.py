@@ -29,7 +29,7 @@ return seen[1]
 """
 # These calls fill the slots of churn_keys again, and read pages from the start and from the middle of TAG's slot.
 PAGES = [("MSET", *(part for i in range(200) for part in (tag + b"new:%d" % i, "v"))) for tag in (TAG, EMPTIED_TAG)]
-PAGES += [("SCAN", cursor, "COUNT", count, *more) for cursor in (0, 15891 << 39 | 1 << 38) for count in (1, 10, 100)
+PAGES += [("SCAN", cursor, "COUNT", count, *more) for cursor in (0, 15891 << 32 | 1 << 31) for count in (1, 10, 100)
           for more in ((), ("MATCH", "*0"), ("TYPE", "set"))]
 
 

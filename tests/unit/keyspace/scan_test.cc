@@ -44,7 +44,7 @@ TEST_P(ScanProperty, VisitsStableKeysExactlyOnce) {
   do {
     cursor = At(keyspace).Scan(cursor, 1 + random.Below(30),
                                [&](const Object& object) { ++visits[std::string(object.key())]; });
-    ASSERT_LT(cursor, uint64_t{1} << 53) << "clients keep cursors in doubles";
+    ASSERT_LT(cursor, 100'000'000'000'000u) << "Lua prints 14 digits";
     for (int i = 0; i < 40; ++i) {
       const std::string key = tag + "passing" + std::to_string(random.Below(5000));
       Db db = At(keyspace);
@@ -303,7 +303,7 @@ TEST(FieldIndexScan, ReturnsPagesInHashOrderWhateverTheLayout) {
       ASSERT_EQ(page.positions.size(), end - at) << size;
       for (const uint32_t position : page.positions) ASSERT_EQ(position, expected[at++].second);
       cursor = page.next;
-      ASSERT_LT(cursor, uint64_t{1} << 53);
+      ASSERT_LT(cursor, 100'000'000'000'000u);
       ASSERT_EQ(index.Scan(cursor, 1, /*seed=*/2).positions[0], expected[0].second);
     } while (cursor != 0);
     EXPECT_EQ(at, expected.size());
