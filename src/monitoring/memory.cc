@@ -93,13 +93,11 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
 namespace kiwi::commands {
 namespace {
 
-// MEMORY USAGE. Each value knows its exact size, so SAMPLES is validated and then ignored.
 // Returns a size that all nodes agree on, which memory_bytes() is not: it depends on the history
-// of the value's allocations. As in Redis, the first elements stand for all.
-uint64_t EstimateBytes(const keyspace::Object& object) {
+// of the value's allocations. As in Redis, the first `samples` elements stand for all.
+uint64_t EstimateBytes(const keyspace::Object& object, uint64_t samples, Budget* budget) {
   constexpr uint64_t kKeyOverhead = 40;
   constexpr uint64_t kElementOverhead = 8;
-  constexpr uint64_t kSamples = 5;
   uint64_t count = 1;
   uint64_t sampled_bytes = 0;
   if (object.type() == keyspace::Type::kString) {
@@ -109,27 +107,38 @@ uint64_t EstimateBytes(const keyspace::Object& object) {
   } else if (object.type() == keyspace::Type::kStream) {
     const keyspace::Stream& stream = keyspace::StreamOf(object);
     count = stream.size();
-    stream.ForEach({.from = {}, .limit = kSamples}, [&](const keyspace::StreamEntry& entry) {
+    stream.ForEach({.from = {}, .limit = samples}, [&](const keyspace::StreamEntry& entry) {
       entry.ForEach([&](auto field, auto value) { sampled_bytes += field.size() + value.size(); });
     });
   } else {
-    const keyspace::ElementCursor cursor = keyspace::WalkElements(object, {.end = kSamples});
+    const keyspace::ElementCursor cursor = keyspace::WalkElements(object, {.end = samples});
     count = cursor.size;
     cursor.for_each([&](const keyspace::Element& element) {
       sampled_bytes += element.text.size() + element.value.size();
     });
   }
-  const uint64_t mean = sampled_bytes / std::clamp<uint64_t>(count, 1, kSamples);
+  const uint64_t sampled = std::clamp<uint64_t>(count, 1, samples);
+  Spend(budget, {.work = static_cast<int64_t>(sampled) * kElementWork});
+  const uint64_t mean = sampled_bytes / sampled;
   return kKeyOverhead + object.key().size() + count * (kElementOverhead + mean);
 }
 
+// Each value knows its exact size, so SAMPLES matters only in a script.
 void Usage(Context& ctx) {
   ArgParser parser(ctx.args, 3);
-  while (parser.More()) parser.Require(parser.Eat("samples", 1) && parser.Int() >= 0);
+  int64_t samples = 5;
+  while (parser.More()) {
+    const bool named = parser.Eat("samples", 1);
+    if (named) samples = parser.Int();
+    parser.Require(named && samples >= 0);
+  }
   if (!parser.Check(ctx)) return;
   const keyspace::Object* object = ctx.db.FindNoTouch(ctx.args[2]);
   if (object == nullptr) return ctx.reply.Null();
-  if (ctx.script != nullptr) return ctx.reply.Integer(static_cast<int64_t>(EstimateBytes(*object)));
+  if (ctx.script != nullptr) {
+    const auto most = static_cast<uint64_t>(samples == 0 ? INT64_MAX : samples);
+    return ctx.reply.Integer(static_cast<int64_t>(EstimateBytes(*object, most, ctx.budget)));
+  }
   // As in Valkey, the size of a string leaves out the page that the allocator adds.
   const size_t bytes = object->memory_bytes();
   const bool padded = object->type() == keyspace::Type::kString &&

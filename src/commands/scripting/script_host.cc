@@ -44,7 +44,7 @@ bool MustBeLogged(const Command& command) {
 }
 
 // Returns true for an INFO that asks for the section with the versions. Scripts read them to choose
-// their commands, and a script that writes gets only these fields.
+// their commands, and a script that writes gets only these fields, and the role in which it runs.
 bool AsksForVersion(const Command& command, Args args) {
   return command.parent == nullptr && command.spec->name == "info" &&
          (args.size() == 1 || (args.size() == 2 && EqualsIgnoreCase(args[1], "server")));
@@ -54,7 +54,8 @@ void ReplyVersion(resp::ReplyWriter& reply) {
       kRedisVersion == "7.2.4" && kValkeyVersion == "9.1.0",
       "scripts see the versions, here and in redis_lib.cc, so a change needs a feature level");
   reply.Verbatim(
-      fmt::format("# Server\r\nredis_version:{}\r\nserver_name:{}\r\nvalkey_version:{}\r\n",
+      fmt::format("# Server\r\nredis_version:{}\r\nserver_name:{}\r\nvalkey_version:{}\r\n\r\n# "
+                  "Replication\r\nrole:master\r\n",
                   kRedisVersion, kServerName, kValkeyVersion));
 }
 

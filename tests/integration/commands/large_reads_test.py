@@ -179,6 +179,23 @@ def test_a_scan_survives_a_collection_that_is_stored_anew(client, chance, scan, 
     assert client.command(scan, "k", 0, "COUNT", len(names))[0] == b"0"
 
 
+def test_a_script_can_sample_all_elements(client):
+    client.command("RPUSH", "list", *"abcde", *["x" * 1000] * 100)
+    usage = "redis.call('INCR', 'n') return redis.call('MEMORY', 'USAGE', 'list', unpack(ARGV))"
+    assert client.command("EVAL", usage, 0) < 2000 and client.command("EVAL", usage, 0, "SAMPLES", 0) > 100_000
+
+
+def test_a_script_can_print_a_cursor_as_a_number(client):
+    client.pipeline([("SADD", "set", *(f"m{i}" for i in range(300))), *(("SET", i, 1) for i in range(299))])
+    for scan in ("'SSCAN', 'set'", "'SCAN'"):
+        assert client.command("EVAL", f"""local cursor, seen = 0, 0
+            repeat
+              local page = redis.call({scan}, tostring(cursor))
+              cursor, seen = tonumber(page[1]), seen + #page[2]
+            until cursor == 0
+            return seen""", 0) == 300
+
+
 @in_every_context
 def test_a_large_scan_keeps_its_pattern(client, run):
     prefix = b"member-with-a-long-prefix:"
