@@ -66,7 +66,9 @@ class Podman:
         self._process.wait()
 
     def __call__(self, *words, check=True):
-        return self.beside("podman", "--log-level=fatal", *words, check=check)
+        output = self.beside("podman", "--log-level=fatal", *words, check=check)
+        # Netavark does not know that level.
+        return output.replace("warning: invalid logging spec 'fatal', ignoring it", "").strip()
 
     def beside(self, *command, check=True, variables=None):
         """Runs a program of the host where it reaches the engine and its published ports."""
