@@ -45,9 +45,13 @@ PeerSource SourceOf(int fd) {
 
 LoginThrottle::LoginThrottle() : seed_(EntropySeed()) {}
 
-int64_t LoginThrottle::Count(PeerSource source, bool accepted, int64_t now_ms) {
+int64_t LoginThrottle::Count(PeerSource source, bool accepted, int64_t now_ms,
+                             std::string_view user) {
   constexpr int64_t kFreeMs = (kFreeFailures - 1) * kFailureMs;
-  const uint64_t hash = Hash64(AddressBytes(&source, sizeof source), seed_);
+  // A peer chooses the names, so it must not reach the whole table with them.
+  constexpr uint64_t kDebtsOfSource = 256;
+  const uint64_t hash =
+      Hash64(AddressBytes(&source, sizeof source), seed_) + Hash64(user, seed_) % kDebtsOfSource;
   MutexLock lock(mu_);
   int64_t& paid_off_ms = paid_off_ms_[hash % paid_off_ms_.size()];
   const int64_t debt_ms = std::max<int64_t>(0, paid_off_ms - now_ms);

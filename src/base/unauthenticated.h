@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <string_view>
 
 #include "base/mutex.h"
 
@@ -19,11 +20,11 @@ using PeerSource = uint64_t;
 // same PeerSource.
 PeerSource SourceOf(int fd);
 
-// Slows down password guessing. A PeerSource may fail ten logins in a burst, and then ten per
-// second. Beyond that, replies to its logins are delayed. Successful logins are delayed too;
-// otherwise an attacker would know that a guess was wrong as soon as the reply was late. No login
-// is refused, and none is delayed by more than kDelayMsMax, so an attacker cannot lock out other
-// clients. Thread-safe, and uses a fixed amount of memory.
+// Slows down password guessing. A PeerSource may fail ten logins of one user name in a burst, and
+// then ten per second. Beyond that, replies to such logins are delayed. Successful logins are
+// delayed too; otherwise an attacker would know that a guess was wrong as soon as the reply was
+// late. No login is refused, and none is delayed by more than kDelayMsMax, so an attacker cannot
+// lock out other clients. Thread-safe, and uses a fixed amount of memory.
 class LoginThrottle {
  public:
   static constexpr int64_t kFailureMs = 100;
@@ -33,15 +34,17 @@ class LoginThrottle {
   LoginThrottle();
 
   // Records a login attempt at the monotonic time `now_ms`. Returns the milliseconds for which the
-  // caller must delay the reply and all further requests on that connection.
-  int64_t Count(PeerSource source, bool accepted, int64_t now_ms) KIWI_EXCLUDES(mu_);
+  // caller must delay the reply and all further requests on that connection. `user` is the name
+  // that the peer has given, whether or not such a user exists, on a port that has several.
+  int64_t Count(PeerSource source, bool accepted, int64_t now_ms, std::string_view user = {})
+      KIWI_EXCLUDES(mu_);
 
  private:
   const uint64_t seed_;
   Mutex mu_;
-  // For each hash of a PeerSource, the time at which its penalty ends. Each failed login adds
-  // kFailureMs.
-  std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
+  // For each hash of a PeerSource and a user, the time at which its penalty ends. Each failed login
+  // adds kFailureMs.
+  std::array<int64_t, 8192> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
 // A connection that may be evicted in favor of a new one.

@@ -48,11 +48,11 @@ void Login::Confirm() {
 
 // While a throttling delay is pending, a login fails even with the right password. This can happen
 // only with several AUTHs in one transaction.
-bool Login::Throttle(bool right) {
+bool Login::Throttle(std::string_view name, bool right) {
   const bool accepted = right && !delayed();
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
   delay_ms_ =
-      std::max(delay_ms_, services_.logins->Count(record_.endpoint.source, accepted, now_ms));
+      std::max(delay_ms_, services_.logins->Count(record_.endpoint.source, accepted, now_ms, name));
   return accepted;
 }
 

@@ -102,7 +102,7 @@ class Login {
 
   // Reports a password attempt to the LoginThrottle; `right` is true if the password was correct.
   // Returns false if the login must fail.
-  bool Throttle(bool right);
+  bool Throttle(std::string_view name, bool right);
   // Returns true if login throttling delays the reply. The pass must then end.
   bool delayed() const { return delay_ms_ != 0; }
   int64_t TakeDelayMs() { return std::exchange(delay_ms_, 0); }
@@ -211,7 +211,9 @@ class SessionState final : public commands::SessionView {
   }
   bool authenticated() const override { return login.authenticated(); }
   const acl::AclUser& user() const override { return login.user(); }
-  bool ThrottleLogin(bool right) override { return login.Throttle(right); }
+  bool ThrottleLogin(std::string_view name, bool right) override {
+    return login.Throttle(name, right);
+  }
   void LogIn(acl::AclUserRef user, std::string_view password) override {
     login.ByPassword(std::move(user), password, multi.executing);
   }

@@ -66,7 +66,7 @@ class AclHandshake final : public Handshake {
   bool LogIn(std::string_view name, std::string_view password) override {
     acl::AclUsers& users = *ctx_.server->users;
     acl::AclUserRef user = users.Authenticate(name, password);
-    const bool accepted = ctx_.session->ThrottleLogin(/*right=*/user != nullptr);
+    const bool accepted = ctx_.session->ThrottleLogin(name, /*right=*/user != nullptr);
     Audit(name, accepted);
     if (accepted) {
       ctx_.session->LogIn(std::move(user), password);

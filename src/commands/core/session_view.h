@@ -57,7 +57,7 @@ class SessionView {
   virtual const acl::AclUser& user() const = 0;  // Before AUTH, returns the default user.
   // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the
   // password was correct. Returns false if the login must fail.
-  virtual bool ThrottleLogin(bool right) { return right; }
+  virtual bool ThrottleLogin(std::string_view /*name*/, bool right) { return right; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
 

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from testing import certificates
+from testing.contexts import in_multi
 from testing.ports import free_port
 from testing.resp import Client, encode, error_of, ok
 from testing.wait import wait_until
@@ -47,6 +48,19 @@ def test_guessed_passwords_are_slowed(node, sentinel, login, reconnects):
                 replies += client.pipeline(part)
     assert all(error_of(reply).startswith("WRONGPASS") for reply in replies[:-1])
     ok(replies[-1])
+
+
+def test_a_stale_password_delays_no_other_user(node):
+    # While a login is delayed, even the right password fails in the same transaction. Two names may share a debt.
+    names = [f"user{i}" for i in range(3)]
+    accepted = []
+    for name in names:
+        ok(node.command("ACL", "SETUSER", name, "on", ">right", "+@all"))
+    with node.client() as client:
+        client.pipeline([("AUTH", "admin", "stale")] * GUESSES)
+        for name in names:
+            accepted.append(client.pipeline(in_multi(*[("AUTH", name, "right")] * 2))[-1] == ["OK", "OK"])
+    assert any(accepted)
 
 
 def test_a_transaction_cannot_keep_guessing(node, client):

@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <string>
 #include <vector>
 
 namespace kiwi {
@@ -16,6 +17,15 @@ TEST(LoginThrottle, RightAndWrongLoginsWaitAlikeAfterTenFailures) {
   EXPECT_EQ(throttle.Count(1, /*accepted=*/true, 5000), 100);
   EXPECT_EQ(throttle.Count(1, /*accepted=*/false, 5000), 100);
   EXPECT_EQ(throttle.Count(1, /*accepted=*/false, 5000), 200);
+}
+
+TEST(LoginThrottle, ManyNamesFromOneSourceDelayFewOthers) {
+  LoginThrottle throttle;
+  for (int i = 0; i < 200'000; ++i) throttle.Count(1, /*accepted=*/false, 5000, std::to_string(i));
+  int delayed = 0;
+  for (PeerSource other = 2; other < 1002; ++other)
+    delayed += throttle.Count(other, true, 5000) > 0;
+  EXPECT_LT(delayed, 100);
 }
 
 TEST(LoginThrottle, AFloodCostsOneSecondAndIsForgotten) {
