@@ -87,7 +87,7 @@ void SlowCallRecorder::SetThresholds(const Thresholds& thresholds) {
 }
 
 void SlowCallRecorder::Record(const commands::Command& command,
-                              const request::SessionState& session, commands::Args args,
+                              const request::SessionState* session, commands::Args args,
                               const request::CallSize& size) {
   const int64_t unix_s = clock_->WallMs() / 1000;
   if (latency_->Wants(size.elapsed_ns)) {
@@ -96,11 +96,13 @@ void SlowCallRecorder::Record(const commands::Command& command,
   }
   const auto record = [&](CommandLogKind kind, int64_t amount) {
     if (!logs_[kind].Wants(amount) || command.Is(commands::kSkipSlowlog)) return;
-    const commands::ClientInfo client = session.Describe();
+    commands::ClientInfo client;
+    if (session != nullptr) client = session->Describe();
     logs_[kind].Record(commands::RedactedArgs(command, args), amount, unix_s, client.address,
                        client.name);
   };
   record(CommandLogKind::kSlow, size.elapsed_ns / 1000);
+  if (session == nullptr) return;
   record(CommandLogKind::kLargeRequest, size.request_bytes);
   record(CommandLogKind::kLargeReply, size.reply_bytes);
 }

@@ -89,7 +89,7 @@ class SlowCallRecorder {
   };
   // Sets the thresholds, and tells the recorder which calls to report.
   void SetThresholds(const Thresholds& thresholds);
-  void Record(const commands::Command& command, const request::SessionState& session,
+  void Record(const commands::Command& command, const request::SessionState* session,
               commands::Args args, const request::CallSize& size);
 
  private:

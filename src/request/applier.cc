@@ -80,6 +80,25 @@ std::vector<Args> CallsOf(const raft::RecordReader& reader) {
   return calls;
 }
 
+// Lets SLOWLOG show a replayed write that has held up this node. It leaves out fast commands, whose
+// replay costs little more than reading the clock would.
+class ReplayStopwatch {
+ public:
+  ReplayStopwatch(const RequestPath* path, const Command& command, Args args)
+      : path_(path != nullptr && !IsFast(command, args) ? path : nullptr),
+        args_(args),
+        begun_(path_ != nullptr ? Ticks::Now() : 0) {}
+  void Stop() const {
+    if (path_ == nullptr) return;
+    path_->recorder.NoteReplayed(args_, static_cast<int64_t>(Ticks::ToNs(begun_, Ticks::Now())));
+  }
+
+ private:
+  const RequestPath* const path_;
+  const Args args_;
+  const uint64_t begun_;
+};
+
 // Returns true if the server logged the reader's current record for its own use.
 bool IsInternalRecord(const raft::RecordReader& reader) {
   if (reader.kind() != raft::RecordKind::kCommand) return false;
@@ -301,9 +320,12 @@ Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
   const Pop pop{.waiter = record.waiter};
   const bool pops = pop.waiter.id != 0 && path_ != nullptr && command->Is(commands::kBlocking) &&
                     commands::HasDatabase(*keyspace_, record.db);
-  const bool ran = RunWrite(position, *command, record.args, record.db, reply, &unread_,
-                            /*client_id=*/0, pops ? &pop : nullptr);
-  return ran ? Status() : WouldWait();
+  const ReplayStopwatch stopwatch(path_, *command, record.args);
+  if (!RunWrite(position, *command, record.args, record.db, reply, &unread_, /*client_id=*/0,
+                pops ? &pop : nullptr))
+    return WouldWait();
+  stopwatch.Stop();
+  return {};
 }
 
 void Applier::SkipPoison(const raft::PoisonSkip& skip) { poison_skips_[skip.position] = skip; }
@@ -423,8 +445,11 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   if (CheckTransaction(*keyspace_, position.access, record.watches, steps) ==
       TransactionVerdict::kRun) {
     RunTransaction(*keyspace_, position.access, seed, steps, [&](size_t i, const auto& run_write) {
+      if (steps[i].write == nullptr) return true;
       ReplyWriter reply = DiscardedReply();
-      if (steps[i].write != nullptr) run_write(reply, &unread_, /*client_id=*/0);
+      const ReplayStopwatch stopwatch(path_, *steps[i].write, steps[i].args);
+      run_write(reply, &unread_, /*client_id=*/0);
+      stopwatch.Stop();
       return true;
     });
   }

@@ -6,8 +6,10 @@
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/core/cluster_mode.h"
+#include "commands/scripting/script_call.h"
 #include "commands/shared_state.h"
 #include "net/resp/reply_check.h"
+#include "request/bans.h"
 #include "request/internal_write.h"
 #include "request/upload.h"
 
@@ -354,13 +356,27 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   }
 }
 
+void CommandRecorder::NoteReplayed(commands::Args args, int64_t elapsed_ns) const {
+  if (elapsed_ns < slow_ns_.load(std::memory_order_relaxed)) return;
+  const commands::Args inner = commands::InnerArgs(args);
+  std::vector<std::string_view> shown(inner.begin(), inner.end());
+  std::string program;
+  if (shown.size() > 1 && shown[0] == commands::kLoggedScript) {
+    shown[0] = commands::NamesFunction(shown[1]) ? "FCALL" : "EVALSHA";
+    shown[1] = program = commands::LoggedProgramName(shown[1]);
+  }
+  const commands::Command* const command = commands::CommandTable::Get().Find(shown);
+  if (command != nullptr && !command->Is(commands::kInternal))
+    on_slow_(*command, nullptr, shown, {.elapsed_ns = elapsed_ns});
+}
+
 // Passes slow or large calls to on_slow_. The commands that a script called are reported before the
 // script itself, because they finished first.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
     for (const SlowCall& slow : script_->slow_calls) {
       const std::vector<std::string_view> args(slow.args.begin(), slow.args.end());
-      recorder_->on_slow_(*slow.command, batch_.session(), args, slow.size);
+      recorder_->on_slow_(*slow.command, &batch_.session(), args, slow.size);
     }
   }
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
@@ -373,7 +389,7 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
     return;
   size.request_bytes = RequestBytes(call_.args);
   if (recorder_->ReachesThreshold(size)) {
-    recorder_->on_slow_(call_.command, batch_.session(), call_.args, size);
+    recorder_->on_slow_(call_.command, &batch_.session(), call_.args, size);
   }
   if (counts_slots) CountForSlot(size);
 }

@@ -88,7 +88,8 @@ struct CallSize {
 class CommandRecorder {
  public:
   class Scope;
-  using OnSlow = std::function<void(const commands::Command& command, const SessionState& session,
+  // `session` is null for the write of another node's client.
+  using OnSlow = std::function<void(const commands::Command& command, const SessionState* session,
                                     commands::Args args, const CallSize& size)>;
 
   // The collaborators must outlive the recorder. `on_slow` is called for each command whose
@@ -98,6 +99,10 @@ class CommandRecorder {
   ~CommandRecorder();
   CommandRecorder(const CommandRecorder&) = delete;
   CommandRecorder& operator=(const CommandRecorder&) = delete;
+
+  // Reports a write that this node has applied from its log record, if it was slow. `args` are in
+  // their logged form.
+  void NoteReplayed(commands::Args args, int64_t elapsed_ns) const;
 
   // Answers a request with an error instead of running it. Inside MULTI, this makes EXEC fail. A
   // rejected EXEC discards its transaction and wraps the error in EXECABORT.

@@ -492,6 +492,11 @@ std::string LoggedProgramName(std::string_view logged_name) {
   return Sha1Hex(name.body);
 }
 
+bool NamesFunction(std::string_view logged_name) {
+  LoggedName name;
+  return ParseLoggedName(logged_name, &name) && name.kind == kByFunction;
+}
+
 bool NamesMissingScript(std::string_view logged_name, ScriptStore& scripts) {
   LoggedName name;
   return ParseLoggedName(logged_name, &name) && (name.kind == kBySha || name.kind == kByFunction) &&

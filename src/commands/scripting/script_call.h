@@ -103,6 +103,7 @@ std::string_view LoggedProgram(std::string_view logged_name);
 // Returns the SHA-1 of the script, or the name of the function, that `logged_name` refers to (see
 // LoggedScriptName). For EVAL, the SHA-1 is computed from the text.
 std::string LoggedProgramName(std::string_view logged_name);
+bool NamesFunction(std::string_view logged_name);
 
 // Returns the kLoggedScript command for a call with `args`. The views point into `args` and
 // `logged_name`.

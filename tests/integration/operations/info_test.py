@@ -152,6 +152,20 @@ def test_slowlog_returns_the_newest_entries():
     assert client.command("SLOWLOG", "GET") == []
 
 
+def test_a_slow_write_is_in_the_slowlog_of_every_node(start_cluster):
+    cluster = start_cluster({"slowlog-log-slower-than": 1000})
+    script = "redis.call('INCR', KEYS[1]) for i = 1, 1e6 do end"
+    origin, *others = cluster.wait_serving(), *cluster.followers()
+    with origin.client() as client:
+        client.pipeline([("EVAL", script, 1, "plain"), ("MULTI",), ("EVAL", script, 1, "queued"), ("EXEC",)])
+    sha = origin.command("SCRIPT", "LOAD", script)
+    for node in others:
+        assert node.command("GET", "queued") == b"1"
+        for key in (b"plain", b"queued"):
+            wait_until("it is logged", lambda: [b"EVALSHA", sha, b"1", key] in (
+                entry[3] for entry in node.command("SLOWLOG", "GET", -1)))
+
+
 def test_latency_shows_slow_events_and_histograms():
     client = Server({**DEBUG, "latency-monitor-threshold": 10}).start().client()
     ok(client.command("DEBUG", "SLEEP", 0.02))
