@@ -1,5 +1,8 @@
 #include "ctl/import/user_copier.h"
 
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+
 #include <algorithm>
 #include <iterator>
 #include <sstream>
@@ -57,6 +60,14 @@ bool IsUnrestricted(const UserRules& rules) {
   return MayDoEverything(rules) && !HasRule(rules, "resetchannels");
 }
 
+// Such is the default user of a new server, whom no change can give more.
+bool IsOpenToAll(const UserRules& rules) { return IsUnrestricted(rules) && NeedsNoPassword(rules); }
+
+std::string DescribeRights(UserRules rules) {
+  std::erase_if(rules, [](const std::string& rule) { return rule.starts_with('#'); });
+  return fmt::to_string(fmt::join(rules, " "));
+}
+
 // Removes the ACL rules that name a command or category unknown to Kiwi, where they would have no
 // effect. A rule that is the first or last word of a selector also carries the selector's
 // parenthesis.
@@ -108,8 +119,15 @@ Status UserCopier::Check() {
   login_ = ours[1].text;
   enabled_ = true;
   for (const auto& [name, rules] : ParseUsers(ours[0])) {
-    if (wanted_.contains(name)) continue;
-    report_->Warn("Kiwi keeps its user " + name + ", which the source lacks");
+    const auto other = wanted_.find(name);
+    if (other == wanted_.end()) {
+      report_->Warn("Kiwi keeps its user " + name + ", which the source lacks");
+    } else if (!IsOpenToAll(rules) && other->second != rules &&
+               WhyKeepOwn(name, rules, other->second) == Keep::kNo) {
+      report_->Plan("users",
+                    fmt::format("Kiwi's user {} gets the source's passwords and rights: {}", name,
+                                DescribeRights(other->second)));
+    }
   }
   return {};
 }
@@ -166,21 +184,26 @@ Status UserCopier::ReportLateChanges() {
   return {};
 }
 
-bool UserCopier::KeepsOwn(const std::string& name, const Rules& own, const Rules& theirs) {
+UserCopier::Keep UserCopier::WhyKeepOwn(const std::string& name, const Rules& own,
+                                        const Rules& theirs) const {
   const bool is_protected = !NeedsNoPassword(own);
-  const bool would_open = NeedsNoPassword(theirs);
-  if (is_protected && (name == kDefaultUser || name == login_)) {
+  if (is_protected && (name == kDefaultUser || name == login_)) return Keep::kLogin;
+  if (!NeedsNoPassword(theirs)) return Keep::kNo;
+  if (name == kDefaultUser && !IsUnrestricted(own)) return Keep::kRestrictedDefault;
+  return is_protected ? Keep::kPassword : Keep::kNo;
+}
+
+bool UserCopier::KeepsOwn(const std::string& name, const Rules& own, const Rules& theirs) {
+  const Keep why = WhyKeepOwn(name, own, theirs);
+  if (why == Keep::kLogin) {
     report_->Warn("Kiwi keeps its user " + name +
                   " and its password; compare it with the source's in ACL LIST");
-    return true;
-  }
-  if (would_open && name == kDefaultUser && !IsUnrestricted(own)) {
+  } else if (why == Keep::kRestrictedDefault) {
     report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");
-    return true;
+  } else if (why == Keep::kPassword) {
+    report_->Miss("the user " + name, "Kiwi keeps its own, because the source's has no password");
   }
-  if (!would_open || !is_protected) return false;
-  report_->Miss("the user " + name, "Kiwi keeps its own, because the source's has no password");
-  return true;
+  return why != Keep::kNo;
 }
 
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {

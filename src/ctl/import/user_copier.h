@@ -1,6 +1,7 @@
 // Copies the ACL users of a running source to Kiwi. The replication stream does not include them.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <string>
 #include <utility>
@@ -45,7 +46,10 @@ class UserCopier {
   Result<Users> ListKiwi();
   // Returns true if the import can continue, and log in again, after this change.
   bool KeepsAccess(const std::string& name, const Rules& rules) const;
-  // Returns true, and says so, if Kiwi's own version of the user must stay.
+  // Says why Kiwi's own version of the user must stay, if it must.
+  enum class Keep : uint8_t { kNo, kLogin, kRestrictedDefault, kPassword };
+  Keep WhyKeepOwn(const std::string& name, const Rules& own, const Rules& theirs) const;
+  // Returns true, and says so, if it must stay.
   bool KeepsOwn(const std::string& name, const Rules& own, const Rules& theirs);
   Status CopyUser(const std::string& name, const Rules& rules);
 

@@ -558,6 +558,15 @@ def test_users_that_only_kiwi_has_are_kept_and_named(node, start_reference):
     assert node.command("ACL", "USERS") == [b"default", b"own"]
 
 
+def test_the_plan_names_a_user_that_is_replaced(node, start_reference):
+    source = start_reference(NO_DELAY)
+    source.command("ACL", "SETUSER", "shop", "on", ">old", "~*", "+@all")
+    node.command("ACL", "SETUSER", "shop", "on", ">new", "~*", "+@all", "-@dangerous")
+    plan = ctl("import", "--dry-run", url(source), node=node).stdout
+    line, = (line for line in plan.splitlines() if "gets the source's" in line)
+    assert "user shop" in line and line.endswith("+@all") and "#" not in line
+
+
 def test_a_password_that_kiwi_gets_during_the_import_stays(node, start_reference, tmp_path):
     source = start_reference(NO_DELAY)
     source.command("ACL", "SETUSER", "default", "-flushall")
