@@ -8,6 +8,7 @@
 #include <future>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -26,6 +27,8 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr int64_t kMemberTimeoutMs = 3000;  // A server may delay a login by a second.
+// A member that its peers do not reach is usually down, but it may also be fenced or cut off.
+constexpr int64_t kUnreachedTimeoutMs = 500;
 
 // Returns the text of a value, or a dash if it is empty or -1, which means unknown.
 std::string Cell(const Value& value) {
@@ -110,19 +113,20 @@ Finding NotAsked(const Value& member, const Status& failure) {
 GroupStatus AskMembers(const ClusterClientOptions& options, Value status, Clock* clock) {
   GroupStatus group{.status = std::move(status)};
   std::map<std::string, std::future<Result<MemberConnection>>> answers;
+  std::set<std::string> unreached;
   for (const Value& member : group.status["members"].items) {
     const Member other = ListedMember(member, group.status);
-    if (member["id"].text == group.status["node_id"].text || other.address.port == 0 ||
-        !IsReachable(member))
-      continue;
+    if (member["id"].text == group.status["node_id"].text || other.address.port == 0) continue;
+    if (!IsReachable(member)) unreached.insert(member["id"].text);
     answers[member["id"].text] =
-        std::async(std::launch::async, ConnectToMember, other, options.connect, kMemberTimeoutMs);
+        std::async(std::launch::async, ConnectToMember, other, options.connect,
+                   IsReachable(member) ? kMemberTimeoutMs : kUnreachedTimeoutMs);
   }
   std::map<std::string, Status> failures;
   for (auto& [id, answer] : answers) {
     if (Result<MemberConnection> asked = answer.get(); asked.ok()) {
       group.members[id] = std::move(asked->proof);
-    } else {
+    } else if (!unreached.contains(id)) {
       failures[id] = asked.status();
     }
   }

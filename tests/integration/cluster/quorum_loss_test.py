@@ -60,6 +60,7 @@ def test_one_command_recovers_from_the_survivor_and_fences_old_disks(start_clust
     for server in (first, second):
         await_state(server, "fenced")
         assert error_of(server.command("SET", "key", "old")).startswith("LOADING fenced")
+    wait_until("status names the state", lambda: "unavailable: fenced on node" in ctl("status", node=survivor).stdout)
     advice = succeeded(try_recover([first], "--yes"))
     assert "nothing to recover" in advice and f"replace {first.id}" in advice
     for server in (first, second):
