@@ -224,7 +224,8 @@ identity::JobStatus JobService::Describe() const {
   identity::JobStatus status = {
       .data_bytes = std::max<uint64_t>({local_.engine->keyspace().memory_bytes(), FileBytes(staged),
                                         FileBytes(staged + storage::kPartialSuffix)}),
-      .applied_unix_ms = applied.now_ms + applied.unix_offset_ms};
+      .applied_unix_ms = applied.now_ms + applied.unix_offset_ms,
+      .archived = local_.node().persister().archived() != 0};
   if (local_.cluster != nullptr) {
     for (const raft::SnapshotProgress& snapshot : local_.cluster->transfer().progress()) {
       if (snapshot.direction == raft::SnapshotProgress::Direction::kSending) continue;

@@ -229,6 +229,14 @@ class Surveyor {
 
 }  // namespace
 
+shards::SlotSet Group::LeadersSlots() const {
+  const auto leader = std::ranges::find_if(nodes, [this](const Surveyed& node) {
+    return node.view && node.view->leader == node.view->self.id &&
+           node.view->membership.generation == Generation();
+  });
+  return Serves() && leader != nodes.end() ? ShardViewOf(*leader).state.owned : shards::SlotSet();
+}
+
 shards::SlotSet SlotsHeld(const shards::ShardState& state) {
   return state.sharded() ? state.owned | state.Arriving() : shards::SlotSet::All();
 }

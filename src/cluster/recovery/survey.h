@@ -56,6 +56,8 @@ struct Group {
   identity::Condition CheckedIn() const;
   // Returns true if the shard needs no recovery.
   bool Serves() const;
+  // Returns the slots that the shard owns according to its leader, or none unless the shard serves.
+  shards::SlotSet LeadersSlots() const;
 };
 
 struct ClusterSurvey {

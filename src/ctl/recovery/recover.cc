@@ -404,6 +404,13 @@ std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
   return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
 }
 
+bool WasArchived(identity::Nodes& nodes, const identity::RecoveryPlan& plan) {
+  return std::ranges::any_of(plan.initial_members, [&nodes](const identity::Surveyed& node) {
+    const Result<identity::JobStatus> status = nodes.Ask(node.address, identity::kReadJob);
+    return status.ok() && status->archived;
+  });
+}
+
 // For a shard that needs no recovery, prints advice on how to repair its nodes individually.
 void AdviseOnMembers(const Group& group, const ClusterClientOptions& options) {
   const auto advise = [](const std::string& line) { Print(line + "\n", Listed("advice", line)); };
@@ -553,6 +560,8 @@ class Recovery {
     WarnOfLeftShards();
     if (!unfinished_.empty())
       ShowLine("note", "this replaces " + unfinished_ + ", which is unfinished");
+    for (const ShardPlan& part : parts) promised_ = promised_ | (part.owned - part.slots.kept);
+    promised_ = promised_ - SlotsOfOthers(cluster_, parts);
     KIWI_RETURN_IF_ERROR(AskConsent());
     return CarryOut(parts);
   }
@@ -837,6 +846,11 @@ class Recovery {
         AddLine("loses", "writes that only node " + ids + " have stored");
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
+      if ((damaged || !ids.empty()) && WasArchived(nodes_, part.plan)) {
+        ShowLine("note",
+                 "the archive may hold these writes; compare with kiwi-ctl log ARCHIVE, and keep "
+                 "them with --from ARCHIVE");
+      }
       if (part.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
                                       GenerationNumber(part.plan.ended)));
@@ -1035,12 +1049,37 @@ class Recovery {
     return job;
   }
 
+  static shards::SlotSet SlotsOfOthers(const ClusterSurvey& cluster,
+                                       std::span<const ShardPlan> parts) {
+    shards::SlotSet slots;
+    for (const auto& [id, group] : cluster.groups) {
+      const auto is_part = [id = id](const ShardPlan& part) { return part.group().shard == id; };
+      if (std::ranges::none_of(parts, is_part)) slots = slots | group.LeadersSlots();
+    }
+    return slots;
+  }
+
+  // Fails if slots whose keys the plan replaces have migrated to a shard that it leaves alone.
+  Status CheckSlotsStayed(std::span<const ShardPlan> parts) {
+    if (!replaces_keys() || !cluster_.sharded() || parts.size() == cluster_.groups.size())
+      return {};
+    KIWI_ASSIGN_OR_RETURN(const ClusterSurvey now,
+                          recovery::SurveyCluster(nodes_, context_.contacts, context_.files,
+                                                  context_.newcomers_shard));
+    const shards::SlotSet left = promised_ & SlotsOfOthers(now, parts);
+    if (left.empty()) return {};
+    return RefuseRecovery("the slots " + left.ToString() +
+                          " have moved to another shard since the plan was made; run the command "
+                          "again to see what it can restore now");
+  }
+
   Status CarryOut(std::vector<ShardPlan>& parts) {
     std::vector<identity::Surveyed> members;
     for (ShardPlan& part : parts) {
       KIWI_RETURN_IF_ERROR(Rehearse(part).WithContext("nothing was changed"));
       std::ranges::copy(part.plan.initial_members, std::back_inserter(members));
     }
+    KIWI_RETURN_IF_ERROR(CheckSlotsStayed(parts).WithContext("nothing was changed"));
     identity::Job job = MakeJob(parts, 0);
     begun_ = true;
     KIWI_RETURN_IF_ERROR(CommitJob(nodes_, members, job, 0));
@@ -1065,7 +1104,7 @@ class Recovery {
     };
     KIWI_RETURN_IF_ERROR(WatchJob(nodes_, job, {timeout_ms(), on_obstacle}));
     PrintRecovered(job, cluster_.sharded());
-    return {};
+    return CheckSlotsStayed(parts).WithContext("the plan may be carried out only in part");
   }
 
   RaftAccessOptions& access_options_;
@@ -1079,6 +1118,7 @@ class Recovery {
   recovery::JobContext context_;
   ClusterSurvey cluster_;
   shards::SlotSet planned_;               // The slots that the plan covers.
+  shards::SlotSet promised_;              // Those of them whose keys it replaces.
   ShardId described_ = shards::kNoShard;  // The shard whose plan is being printed.
   std::string facts_;                     // The input of the plan's hash.
   bool begun_ = false;

@@ -1,11 +1,13 @@
 """Backs up a sharded cluster, and recovers one of its shards or all (docs/guides/restore.md)."""
 import concurrent.futures
+import os
 import re
 import shutil
+import subprocess
 
 import pytest
 
-from testing.ctl import ctl, recover, refusal, succeeded, try_recover
+from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
@@ -112,6 +114,25 @@ def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, su
     plan = recover(shards.servers[:1], "--from", tmp_path / "archive", "--until-index", position)
     assert (" slots 0-2000, which no backup has" if survives else "end of the archive in the slots 0-2000") in plan
     assert contents(shards) == KEYS and shards.command("TTL", key_in(0, 2000)) > 0
+
+
+def test_a_restore_stops_if_its_slots_leave_during_the_confirmation(shards, folder, tmp_path):
+    succeeded(ctl("backup", folder, node=shards.servers[0]))
+    words, env = on_raft_ports(shards.servers[:1], "recover", "--shard", 1, "--from", folder)
+    keyboard, terminal = os.openpty()
+    with open(out := tmp_path / "out", "w") as output:
+        process = subprocess.Popen(ctl_command(*words), stdin=terminal, stderr=output, env=os.environ | env)
+    try:
+        wait_until("it asks for consent", lambda: "Type yes" in out.read_text())
+        shards.migrate(0, 1, 0, 2000)
+        os.write(keyboard, b"yes\n")
+        assert process.wait(60) == 1
+    finally:
+        process.kill()
+        os.close(keyboard)
+        os.close(terminal)
+    assert "nothing was changed: the slots 0-2000 have moved" in out.read_text()
+    assert contents(shards) == KEYS
 
 
 def test_all_shards_roll_back_to_a_time_although_one_was_idle(shards, tmp_path):
