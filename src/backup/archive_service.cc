@@ -29,8 +29,11 @@ struct BackupMark {
   uint64_t generation = 0;
   int64_t backup_unix_s = 0;
   raft::LogIndex archived = 0;
+  int64_t next_mark_ms = 0;
 
-  static auto Fields(auto& m) { return std::tie(m.generation, m.backup_unix_s, m.archived); }
+  static auto Fields(auto& m) {
+    return std::tie(m.generation, m.backup_unix_s, m.archived, m.next_mark_ms);
+  }
 };
 
 Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex index) {
@@ -43,7 +46,7 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
 }  // namespace
 
 ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
-    : engine_(*engine), node_(engine->node()), clock_(clock) {
+    : engine_(*engine), node_(engine->node()), clock_(clock), marked_ns_(clock->MonotonicNs()) {
   if (engine_.disk().log_on_disk()) Load();
 }
 
@@ -55,13 +58,15 @@ void ArchiveService::Load() {
   const Result<raft::InitialState> state = engine_.disk().log().GetInitialState();
   if (!mark || !state.ok() || mark->generation != state->membership.generation) return;
   last_backup_unix_s_ = mark->backup_unix_s;
+  next_mark_ms_ = mark->next_mark_ms;
   node_.persister().SetArchived(mark->archived);
 }
 
 Status ArchiveService::Store() {
   if (!engine_.disk().log_on_disk()) return {};
   const raft::LogIndex archived = node_.persister().archived();
-  const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived};
+  const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived,
+                           next_mark_ms_.load()};
   stored_ns_ = clock_->MonotonicNs();
   const Status status =
       storage::ReplaceFile(engine_.disk().path() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
@@ -140,11 +145,14 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
                      engine_.disk().shared_keys());
 }
 
-Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
+Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index, int64_t next_mark_ms) {
   KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
   MutexLock lock(mu_);
   // Never move the position backwards: a Fetch may already have advanced it beyond `index`.
   SetArchived(std::max(index, node_.persister().archived()));
+  if (next_mark_ms == 0) return {};  // It does not stand in for one that has promised a mark.
+  marked_ns_ = clock_->MonotonicNs();
+  if (next_mark_ms_.exchange(next_mark_ms) != next_mark_ms) (void)Store();
   return {};
 }
 
@@ -152,6 +160,7 @@ Status ArchiveService::Forget() {
   MutexLock lock(mu_);
   if (node_.persister().archived() == 0 && stored_index_ == 0) return {};
   node_.persister().SetArchived(0);
+  next_mark_ms_ = 0;
   return Store();
 }
 
@@ -159,6 +168,15 @@ void ArchiveService::NoteBackup() {
   MutexLock lock(mu_);
   last_backup_unix_s_ = clock_->WallMs() / 1000;
   (void)Store();
+}
+
+std::string ArchiveService::DescribeSilence() const {
+  const int64_t promised_ms = next_mark_ms_.load();
+  const int64_t silent_ms = (clock_->MonotonicNs() - marked_ns_.load()) / 1'000'000;
+  if (promised_ms == 0 || silent_ms <= promised_ms) return {};
+  return fmt::format(
+      "the archiver has stopped reporting; as far as is known, the archive ends at entry {}",
+      node_.persister().archived());
 }
 
 uint64_t ArchiveService::lag_entries() const {

@@ -1,11 +1,12 @@
 // Serves committed entries to `kiwi-ctl archive`, and remembers the archiver's position and the
 // time of this node's last backup. Both values are saved in the file `backup-mark`, so that the
-// metrics still reveal a dead archiver after this node restarts.
+// conditions still reveal a dead archiver after this node restarts.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
 #include <optional>
+#include <string>
 
 #include "base/clock.h"
 #include "base/mutex.h"
@@ -30,7 +31,7 @@ struct ArchivePiece {
   std::string frame;       // See backup/frame.h. Empty if there is nothing to send.
 };
 
-// Thread-safe. Only last_backup_unix_s() and lag_entries() may be called on a thread that must not
+// Thread-safe. Only the const methods may be called on a thread that must not
 // wait for the disk.
 class ArchiveService {
  public:
@@ -40,19 +41,22 @@ class ArchiveService {
 
   // Fetch and Mark record that the archive is complete up to `index`, so that log compaction keeps
   // the later entries for a while. Fetch also returns the next entries. Both return kMismatch if
-  // the archive was made from a different log history than this node's.
+  // the archive was made from a different log history than this node's. An archiver that keeps
+  // running promises its next mark within `next_mark_ms`, and any other passes 0.
   Result<ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
-  Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  Status Mark(uint64_t generation, raft::LogIndex index, int64_t next_mark_ms) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);
 
-  // Records the current time as last_backup_unix_s(). Call it when a backup is complete.
+  // Records the current time as last_backup_unix_s(). Call it once a backup is stored.
   void NoteBackup() KIWI_EXCLUDES(mu_);
 
-  // Returns 0 if this node has served no backup.
+  // Returns 0 if this node has served no backup that was stored.
   int64_t last_backup_unix_s() const { return last_backup_unix_s_.load(); }
   // Returns the number of committed entries that have not been archived yet, or 0 if there is no
   // archiver.
   uint64_t lag_entries() const;
+  // Says how far the archive reaches if a promised mark is overdue, and is otherwise empty.
+  std::string DescribeSilence() const;
 
  private:
   void Load();
@@ -69,6 +73,8 @@ class ArchiveService {
   raft::Node& node_;
   Clock* const clock_;
   std::atomic<int64_t> last_backup_unix_s_{0};
+  std::atomic<int64_t> next_mark_ms_{0};
+  std::atomic<int64_t> marked_ns_;  // Monotonic time of the last mark, or of the start.
 
   Mutex mu_;  // Serializes changes. Held while the file is written.
   raft::LogIndex stored_index_ KIWI_GUARDED_BY(mu_) = 0;

@@ -161,7 +161,7 @@ void Backups::AddStats(metrics::Report& out) {
   const metrics::Rows rows(out, metrics::kPageStorage);
   if (!rows) return;
   rows.Gauge({"kiwi_last_backup_timestamp_seconds",
-              "Unix time of the last complete backup that this node has served; 0: none."},
+              "Unix time of the last stored backup that this node has served; 0: none."},
              archive.last_backup_unix_s());
   rows.Gauge({"kiwi_archive_lag_entries",
               "Committed entries that kiwi-ctl archive has not stored; 0 without an archiver."},

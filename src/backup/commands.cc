@@ -80,6 +80,10 @@ void WriteCheckpoint(Context& ctx) {
 }
 
 void FetchBackup(Context& ctx) {
+  if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "stored")) {
+    ctx.server->backups->archive.NoteBackup();
+    return ctx.reply.Ok();
+  }
   int64_t position = 0;
   if (!RangeArg(ctx, ctx.args[1], 0, INT64_MAX, &position)) return;
   const bool stale = ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "stale");
@@ -95,7 +99,6 @@ void FetchBackup(Context& ctx) {
   if (!piece.ok()) {
     return ctx.reply.Error("ERR backup failed: " + std::string(piece.status().message()));
   }
-  if (piece->bytes.empty()) ctx.server->backups->archive.NoteBackup();
   const shards::ShardId own =
       ctx.server->sharding != nullptr ? ctx.server->sharding->id() : shards::kNoShard;
   std::vector<MapEntry> entries = {{"index", piece->index}, {"term", piece->term}};
@@ -142,7 +145,9 @@ void ArchiveMark(Context& ctx) {
   uint64_t generation = 0;
   uint64_t index = 0;
   if (!ArchivePositionArgs(ctx, &generation, &index)) return;
-  const auto marked = ctx.server->backups->archive.Mark(generation, index);
+  int64_t next_ms = 0;
+  if (!RangeArg(ctx, ctx.args[4], 0, INT64_MAX, &next_ms)) return;
+  const auto marked = ctx.server->backups->archive.Mark(generation, index, next_ms);
   if (!marked.ok()) return ReplyArchiveError(ctx, marked);
   ctx.reply.Ok();
 }
@@ -184,18 +189,21 @@ constexpr CommandSpec kArchiveSubcommands[] = {
          {"", "7.0.0", "O(N) where N is the size of the reply",
           "Makes this node forget its archiver."}),
     Help("7.0.0"),
-    Spec("mark", ArchiveMark, 4, kWithData, kNoKeys,
-         {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
-          "Records the last log index that the archive holds."}),
+    Spec("mark", ArchiveMark, 5, kWithData, kNoKeys,
+         {"generation-id index next-mark-ms", "7.0.0", "O(N) where N is the size of the reply",
+          "Records the last log index that the archive holds, and within how many milliseconds the "
+          "next mark is due; 0: never."}),
 };
 
 constexpr CommandSpec kRaftBackupCommands[] = {
     Container("raft.archive", kArchiveSubcommands, "7.0.0", "Serves kiwi-ctl archive."),
     Spec("raft.fetch_backup", FetchBackup, -2, kWithData, kNoKeys,
-         {"offset [STALE]", "7.0.0", "O(N) where N is the number of keys, over all pieces",
+         {"(offset [STALE] | STORED)", "7.0.0",
+          "O(N) where N is the number of keys, over all pieces",
           "Returns the next piece of a backup, starting at an offset. Offset 0 begins a new backup "
           "of all acknowledged writes, and an empty piece ends it. With STALE, the backup holds "
-          "the data that this node has, and the node does not ask the leader."}),
+          "the data that this node has, and the node does not ask the leader. STORED says that a "
+          "backup is durable in its place, and sets the time of the last backup."}),
     Spec("raft.rotate_key", RotateKey, 1, kWithData, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of keys",
           "Reads this node's encryption keys again, and rewrites its data under the first one. "

@@ -176,6 +176,7 @@ class ArchiveMarker {
     std::vector<Address> nodes;
     uint64_t generation = 0;
     uint64_t index = 0;
+    int64_t next_ms = 0;  // See backup::ArchiveService::Mark.
   };
 
   // `clock` must outlive the marker.
@@ -209,6 +210,8 @@ class ArchiveMarker {
 constexpr int64_t kMarkTimeoutMs = 2000;
 // An unchanged mark is resent at this interval, because a member forgets the mark when it restarts.
 constexpr int64_t kMarkRepeatNs = 10'000'000'000;
+// A node reports the archiver as silent once a mark is this much later than the next poll.
+constexpr int64_t kMarkPatienceMs = 30'000;
 
 Status ArchiveMarker::Start() {
   return thread_.StartLoop([this] { Run(); });
@@ -247,18 +250,24 @@ void ArchiveMarker::Send(const Address& node, const Mark& mark) {
     if (!client.ok()) return;
     link.client = *std::move(client);
   }
-  const Result<Value> reply = link.client->Command(
-      {"RAFT.ARCHIVE", "MARK", std::to_string(mark.generation), std::to_string(mark.index)});
+  const Result<Value> reply =
+      link.client->Command({"RAFT.ARCHIVE", "MARK", std::to_string(mark.generation),
+                            std::to_string(mark.index), std::to_string(mark.next_ms)});
   if (!reply.ok()) link.client.reset();
   if (!reply.ok() || reply->error) return;
   link.sent_index = mark.index;
   link.sent_ns = now_ns;
 }
 
+struct FetchedBackup {
+  backup::Backup backup;
+  Address node;
+};
+
 // Fetches a backup from the leader into `path`. Returns `backup` with its index and term filled in.
-Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
-                                          const std::string& path, backup::Backup backup,
-                                          Clock* clock) {
+Result<FetchedBackup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
+                                         const std::string& path, backup::Backup backup,
+                                         Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> leader,
                         ClusterClient(options.cluster, clock).ConnectToLeader());
   KIWI_ASSIGN_OR_RETURN(const Value status, leader->Command({"RAFT.STATUS"}));
@@ -269,7 +278,7 @@ Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64
                         FetchBackup(leader.get(), options.cluster, path, options.keys));
   backup.index = summary.index;
   backup.term = summary.term;
-  return backup;
+  return FetchedBackup{std::move(backup), summary.node};
 }
 
 // Returns the earliest time to which the archive must remain restorable. Walks back through the
@@ -353,6 +362,7 @@ class Archiver {
     if (!reply.ok()) return RetryOrFail(reply.status());
     if ((*reply)["sharded"].number() != 0) shard_.SetSharded();
     last_error_.clear();
+    refused_since_ns_.reset();
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
     if ((*reply)["leads"].number() != 0) stamp_ = (*reply)["stamp"].text;
 
@@ -374,7 +384,8 @@ class Archiver {
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));
     marker_.Set({.nodes = source_.cluster().nodes,
                  .generation = manifest_.generation,
-                 .index = manifest_.last_index});
+                 .index = manifest_.last_index,
+                 .next_ms = options_.once ? 0 : options_.poll_ms + kMarkPatienceMs});
     return before < manifest_.last_index && manifest_.last_index < committed;
   }
 
@@ -402,12 +413,18 @@ class Archiver {
   }
 
   // Returns `error` if it is permanent, and otherwise false, meaning that the caller should retry
-  // later. A refused command counts as permanent only before the first successful fetch, and
-  // never for an added shard, which may not have received the ACL users yet.
+  // later. A refusal may pass, while the operator changes a password in two places, or an added
+  // shard receives the ACL users. If it lasts, only a restart can bring other credentials.
   Result<bool> RetryOrFail(const Status& error) {
-    const bool refused =
-        error.code() == StatusCode::kInvalidArgument && !accepted_ && !shard_.added();
-    if (options_.once || refused || error.code() == StatusCode::kMismatch) return error;
+    constexpr int64_t kRefusalNsMax = 60'000'000'000;
+    const bool refused = error.code() == StatusCode::kInvalidArgument;
+    const int64_t now_ns = clock_->MonotonicNs();
+    if (!refused) refused_since_ns_.reset();
+    if (refused && !refused_since_ns_) refused_since_ns_ = now_ns;
+    const bool may_pass =
+        (accepted_ || shard_.added()) && now_ns - refused_since_ns_.value_or(0) < kRefusalNsMax;
+    if (options_.once || (refused && !may_pass) || error.code() == StatusCode::kMismatch)
+      return error;
     if (std::exchange(last_error_, error.message()) != error.message())
       Announce("warning: cannot fetch entries, trying again: " + last_error_,
                {{"event", "fetch_failed"}, {"error", last_error_}});
@@ -437,22 +454,24 @@ class Archiver {
   Status FinishBackup() {
     if (!backup_.valid() || backup_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)
       return {};
-    const Result<backup::Backup> backup = backup_.get();
-    if (!backup.ok()) {
-      if (options_.once) return backup.status();
+    const Result<FetchedBackup> fetched = backup_.get();
+    if (!fetched.ok()) {
+      if (options_.once) return fetched.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
       retry_ns_ = clock_->MonotonicNs() + backup_pause_ms_ * 1'000'000;
       Announce(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
-                           backup_pause_ms_ / 1000, backup.status().message()),
-               {{"event", "backup_failed"}, {"error", backup.status().message()}});
+                           backup_pause_ms_ / 1000, fetched.status().message()),
+               {{"event", "backup_failed"}, {"error", fetched.status().message()}});
       return {};
     }
+    const backup::Backup& backup = fetched->backup;
     backup_pause_ms_ = 0;
     took_backup_ = true;
-    KIWI_RETURN_IF_ERROR(writer_.AddBackup(*backup));
+    KIWI_RETURN_IF_ERROR(writer_.AddBackup(backup));
+    ReportStored(fetched->node, options_.cluster);
     KIWI_RETURN_IF_ERROR(Expire());
-    Announce(fmt::format("stored a backup index={} {}", backup->index, backup->stamp),
-             {{"event", "backup"}, {"index", backup->index}, {"stamp", backup->stamp}});
+    Announce(fmt::format("stored a backup index={} {}", backup.index, backup.stamp),
+             {{"event", "backup"}, {"index", backup.index}, {"stamp", backup.stamp}});
     return {};
   }
 
@@ -472,8 +491,9 @@ class Archiver {
   uint64_t once_goal_ = 0;  // The leader's last index at connection time; the target for `once`.
   std::string stamp_;       // Identifies the leader's build, feature level and encryption key.
   std::string last_error_;
+  std::optional<int64_t> refused_since_ns_;
 
-  std::future<Result<backup::Backup>> backup_;
+  std::future<Result<FetchedBackup>> backup_;
   bool took_backup_ = false;
   int64_t backup_pause_ms_ = 0;
   int64_t retry_ns_ = 0;

@@ -97,7 +97,8 @@ Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::
   KIWI_RETURN_IF_ERROR(file.Commit());
   return BackupSummary{.index = static_cast<uint64_t>((*reply)["index"].number()),
                        .term = static_cast<uint64_t>((*reply)["term"].number()),
-                       .bytes = bytes};
+                       .bytes = bytes,
+                       .node = client->address()};
 }
 
 // Fetches a backup from the first node that answers. Calls `on_begun` once that node has written
@@ -116,6 +117,14 @@ Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& pa
 }
 
 }  // namespace
+
+void ReportStored(const Address& node, const ClusterClientOptions& cluster) {
+  constexpr int64_t kReportMs = 5000;
+  const Result<Value> reply =
+      AskNode(node, cluster.connect, kReportMs, {"RAFT.FETCH_BACKUP", "STORED"});
+  if (reply.ok() && !reply->error) return;
+  PrintWarning("the backup is stored, but " + node.ToString() + " could not be told so");
+}
 
 Result<BackupSummary> FetchBackup(Client* leader, const ClusterClientOptions& cluster,
                                   const std::string& path, const BackupKeys& keys) {
@@ -146,6 +155,7 @@ struct ShardBackup {
   shards::ShardState state;
   uint64_t index = 0;
   uint64_t bytes = 0;
+  Address node;
 };
 
 Result<shards::ShardState> DumpShard(const ClusterClientOptions& options,
@@ -201,7 +211,10 @@ Result<ShardBackup> FetchShard(const Shard& wanted, const std::string& cluster_i
                         FetchFromAny(&cluster, path, /*stale=*/false, keys, keep, estimate));
   if (inside.id != wanted.id)
     return Status(StatusCode::kUnavailable, "another shard answers at its address");
-  return ShardBackup{.state = std::move(inside), .index = summary.index, .bytes = summary.bytes};
+  return ShardBackup{.state = std::move(inside),
+                     .index = summary.index,
+                     .bytes = summary.bytes,
+                     .node = summary.node};
 }
 
 // Returns the slots whose newest copy is in none of the files.
@@ -330,8 +343,11 @@ class FolderFetcher {
     return {StatusCode::kUnavailable, "some slots are in no shard's backup; see kiwi-ctl status"};
   }
 
-  // Prints a line for each shard. Call it once the backup is in its place.
-  void PrintSummary() const { Print(lines_, {{"shards", shards_}}); }
+  // Tells the shards, and prints a line for each. Call it once the backup is in its place.
+  void Finish() const {
+    for (const auto& [id, backup] : backups_) ReportStored(backup.node, options_);
+    Print(lines_, {{"shards", shards_}});
+  }
 
  private:
   // Fetches several shards in parallel, to keep the migration hold short.
@@ -461,7 +477,7 @@ Status FetchFolderToBucket(const ClusterClientOptions& options, const std::strin
   KIWI_RETURN_IF_ERROR(fetcher.Run().WithContext("no backup was made"));
   KIWI_RETURN_IF_ERROR(
       UploadBackupFolder(scratch->path(), url).WithContext("cannot upload the backup"));
-  fetcher.PrintSummary();
+  fetcher.Finish();
   return {};
 }
 
@@ -493,7 +509,7 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
   Status status = fetcher.Run();
   if (status.ok()) status = storage::Move(partial, whole);
   if (status.ok()) {
-    fetcher.PrintSummary();
+    fetcher.Finish();
     return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
   }
   (void)storage::RemoveAll(partial);
@@ -530,6 +546,7 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     return FetchFromAny(&client, path, options.stale, options.keys, check);
   };
   KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, SaveTo(options.path, fetch));
+  ReportStored(summary.node, cluster);
   Print(Table({{"path", options.path},
                {"index", std::to_string(summary.index)},
                {"term", std::to_string(summary.term)},

@@ -32,7 +32,12 @@ struct BackupSummary {
   uint64_t index = 0;  // The last log entry that the backup contains.
   uint64_t term = 0;
   uint64_t bytes = 0;
+  Address node;  // The node that has served it.
 };
+
+// Tells a node that the backup which it has served is durable in its place, so that its metrics
+// and its page count it. A failure is only a warning.
+void ReportStored(const Address& node, const ClusterClientOptions& cluster);
 
 // Fetches and verifies a backup of `cluster` over a connection to its leader. The backup includes
 // all acknowledged writes.

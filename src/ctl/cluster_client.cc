@@ -25,6 +25,10 @@ Result<std::string> FindPassword(const std::string& given, const std::string& fi
   const std::string of_redis_cli = ReadSecretVariable("REDISCLI_AUTH");
   if (!given.empty()) return given;
   if (file.empty()) return own.empty() ? of_redis_cli : own;
+  return ReadPasswordFile(file);
+}
+
+Result<std::string> ReadPasswordFile(const std::string& file) {
   KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(file));
   const Result<config::Value> password = config::ParseSecret({}, text);
   if (!password.ok()) return password.status().WithContext(file);

@@ -20,6 +20,7 @@ namespace kiwi::ctl {
 // Returns the password from the first of these sources that is set: `given`, the content of `file`,
 // KIWI_CTL_PASSWORD, REDISCLI_AUTH. Fails if the file cannot be read or is empty.
 Result<std::string> FindPassword(const std::string& given, const std::string& file);
+Result<std::string> ReadPasswordFile(const std::string& file);  // Thread-safe.
 
 // The values of --cacert, --cert, --key, --sni and --insecure.
 struct TlsFlags {

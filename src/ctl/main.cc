@@ -28,6 +28,7 @@
 #include "base/log.h"
 #include "base/process.h"
 #include "config/command_line.h"
+#include "config/file.h"
 #include "config/nearest.h"
 #include "ctl/archiver.h"
 #include "ctl/backup.h"
@@ -993,6 +994,11 @@ class CommandLine {
                 const Status one = archiver_.local ? AnnounceShard(connection_) : Status();
                 if (!one.ok()) return ExitCode(one);
                 archiver_.cluster = connection_;
+                if (password_.empty() && !password_file_.empty() &&
+                    config::CheckRereadable(password_file_).ok()) {
+                  archiver_.cluster.connect.read_password =
+                      std::bind_front(ReadPasswordFile, password_file_);
+                }
                 archiver_.keys = source_.keys;
                 VolunteerForOomKiller();
                 return Archive(archiver_);

@@ -4,6 +4,7 @@
 #include <spdlog/fmt/ranges.h>
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -42,6 +43,9 @@ constexpr health::Kind kImporting = {
     "importing", Severity::kDegraded, kNoEffect,
     "wait for the import; if it was abandoned, repeat it with --flush, or keep what has arrived "
     "with kiwi-ctl import --finish"};
+constexpr health::Kind kHiddenDatabases = {
+    "hidden-databases", Severity::kDegraded, kNoEffect,
+    "restart with cluster-enabled no, and move or delete those keys"};
 constexpr health::Kind kMaxClients = {"maxclients", Severity::kDegraded, kNoEffect,
                                       "close idle connections, or raise maxclients"};
 constexpr health::Kind kOverloaded = {
@@ -56,6 +60,10 @@ constexpr health::Kind kForeignCaller = {
     "if nodes have moved, run kiwi-ctl address; if this node has only inherited its address, "
     "remove that from the other cluster; if its own cluster is a mistake, follow the runbook"};
 
+constexpr health::Kind kArchiverSilent = {
+    "archiver-silent", Severity::kDegraded, kNoEffect,
+    "start kiwi-ctl archive, or remove the cause that it prints; if it is gone for good, run "
+    "RAFT.ARCHIVE FORGET on each node"};
 constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
                                    "enlarge the disk, or remove other files"};
 constexpr health::Kind kKeySourceFailed = {
@@ -107,6 +115,18 @@ std::string DescribeLowDisk(request::Engine& engine) {
   return {};
 }
 
+// Returns nullopt while a write holds a stripe.
+std::optional<std::string> DescribeHiddenDatabases(keyspace::Keyspace& keyspace) {
+  const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::All(),
+                                  keyspace::LockMode::kSharedBriefly, MayBlock::kNo);
+  if (!lock.held()) return std::nullopt;
+  for (int db = 1; db < keyspace.databases(); ++db) {
+    if (const uint64_t keys = keyspace::Db(keyspace, db, {}).size(); keys != 0)
+      return fmt::format("cluster-enabled hides database {}, which holds {} keys", db, keys);
+  }
+  return "";
+}
+
 std::string DescribeExpiry(const tls::Store& store, int64_t now_s) {
   const std::shared_ptr<const tls::Context> context = store.current()->context;
   if (context == nullptr) return {};
@@ -134,8 +154,11 @@ void ServerConditions::Measure() {
   if (std::exchange(refused_without_victim_, refused) < refused)
     eviction_fails_until_ns_ = parts_.clock->MonotonicNs() + kOutOfMemoryNoticeNs;
   std::string low_disk = DescribeLowDisk(*parts_.engine);
+  const std::optional<std::string> hidden =
+      parts_.options.cluster_enabled ? DescribeHiddenDatabases(parts_.engine->keyspace()) : "";
   MutexLock lock(mu_);
   low_disk_ = std::move(low_disk);
+  if (hidden) hidden_databases_ = *hidden;
 }
 
 void ServerConditions::Check(health::ConditionList& out) {
@@ -170,7 +193,9 @@ void ServerConditions::Check(health::ConditionList& out) {
   {
     MutexLock lock(mu_);
     out.Check(kDiskLow, low_disk_);
+    out.Check(kHiddenDatabases, hidden_databases_);
   }
+  out.Check(kArchiverSilent, parts_.backups.archive.DescribeSilence());
   const std::string key_fault = parts_.backups.key_watch.fault();
   out.Check(kKeySourceFailed,
             If(!key_fault.empty(), "this node could not start again: " + key_fault));

@@ -36,6 +36,7 @@ class ServerConditions {
   std::atomic<int64_t> eviction_fails_until_ns_{0};  // Monotonic.
   Mutex mu_;
   std::string low_disk_ KIWI_GUARDED_BY(mu_);
+  std::string hidden_databases_ KIWI_GUARDED_BY(mu_);
   runtime::Service thread_;
 };
 

@@ -68,6 +68,9 @@ constexpr health::Kind kLogFull = {"log-full", Severity::kUnavailable, kUnready 
 constexpr health::Kind kBusy = {
     "busy", Severity::kUnavailable, kUnready | kNodeFault,
     "wait for the command, or end a script that has not written with SCRIPT KILL"};
+// All nodes run the script, so a load balancer would find no better one.
+constexpr health::Kind kSlowScript = {"slow-script", Severity::kUnavailable, kNoEffect,
+                                      "wait for the script; SLOWLOG GET then shows it"};
 constexpr health::Kind kLoading = {"loading", Severity::kUnavailable, kUnready | kFailsReads,
                                    "kiwi-ctl status --wait returns once it has finished"};
 constexpr health::Kind kCatchingUp = {"catching-up", Severity::kUnavailable, kUnready,
@@ -277,7 +280,10 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   if (const auto stall = local_.engine->applier().watch().stall();
       stall && stall->ms > kStallWhileApplyingMs)
     busy = fmt::format("a command has held up all writes for {} ms: {}", stall->ms, stall->command);
-  list_.Check(kBusy, std::move(busy));
+  const bool everywhere = lua::ScriptWatch::busy_everywhere();
+  list_.Check(kSlowScript,
+              If(everywhere, "a script that writes has exceeded busy-reply-threshold"));
+  list_.Check(kBusy, If(!everywhere, busy));
 
   const int64_t sync_ms = node.log_writer().sync_age_ns() / kNsPerMs;
   list_.Check(
@@ -369,8 +375,9 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
                               int64_t now_ms) {
   const raft::Proposer::Flow flow = local_.node().proposer().flow();
   const bool follows = status.leader != raft::kNoNode && status.leader != status.id;
-  const int64_t reads_ms = reads_.Observe(now_ms, /*waiting=*/true, probes.reads);
-  const int64_t writes_ms = writes_.Observe(now_ms, flow.waiting, flow.completed);
+  const bool explained = list_.found().Find(kSlowScript) != nullptr;
+  const int64_t reads_ms = reads_.Observe(now_ms, !explained, probes.reads);
+  const int64_t writes_ms = writes_.Observe(now_ms, flow.waiting && !explained, flow.completed);
   // A new leader gets the full time to answer, hence the term.
   const int64_t forwarding_ms =
       forwarding_.Observe(now_ms, follows, probes.leader_accepts + status.term);
@@ -382,7 +389,7 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
 
   const std::string leader = "the leader, " + Named(status.leader);
   std::string reads;
-  if (probes.refused || reads_stalled_) {
+  if ((probes.refused && !explained) || reads_stalled_) {
     reads = fmt::format("no read has completed for {} s: ", reads_ms / 1000) +
             (status.applied_index < status.commit_index
                  ? "this node has committed entries left to apply"

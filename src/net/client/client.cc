@@ -175,6 +175,9 @@ Status Client::ExplainClosure(const Status& broken) const {
 Status Client::LogIn(const ConnectOptions& options) {
   if (options.user.empty() && options.password.empty()) return {};
   std::vector<std::string> auth = {"AUTH", options.user, options.password};
+  if (options.read_password) {
+    KIWI_ASSIGN_OR_RETURN(auth.back(), options.read_password());
+  }
   if (options.user.empty()) auth.erase(auth.begin() + 1);
   KIWI_ASSIGN_OR_RETURN(const Value reply, Command(auth));
   if (!reply.error) return {};

@@ -4,6 +4,7 @@
 #include <sys/uio.h>
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
@@ -52,6 +53,8 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out);
 struct ConnectOptions {
   std::string user = {};  // empty for the default user
   std::string password = {};
+  // If set, supplies the password anew for each login. Any thread may call it.
+  std::function<Result<std::string>()> read_password = nullptr;
   std::shared_ptr<const tls::Context> tls = nullptr;  // Null means plain TCP.
   // The name that the server's certificate must contain; also sent as SNI. If empty, the host that
   // the client connects to is used.
@@ -74,6 +77,7 @@ class Client {
   static Result<std::unique_ptr<Client>> Connect(const Address& address,
                                                  const ConnectOptions& options, int64_t timeout_ms);
   ~Client();
+  const Address& address() const { return address_; }
   Client(const Client&) = delete;
   Client& operator=(const Client&) = delete;
 

@@ -16,7 +16,7 @@ from testing.ctl import ctl, ctl_command, recover, succeeded
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.ports import free_port
-from testing.resp import encode, error_of, ok
+from testing.resp import encode, error_of, fetch_backup, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, PROCESS_SECONDS, Server
 from testing.upgrades import next_build, supported_level
@@ -305,6 +305,25 @@ def test_one_run_takes_a_backup_although_a_follower_gave_the_entries(start_clust
     assert "stored a backup" in catch_up(leader, archive)
 
 
+def test_only_a_stored_backup_counts(start_node, tmp_path):
+    node = start_node({"metrics.port": free_port()})
+    with node.client() as client:
+        fetch_backup(client, tmp_path / "fetched")
+    assert metric(node, LAST_BACKUP) == 0
+    succeeded(ctl("backup", tmp_path / "stored", node=node))
+    assert metric(node, LAST_BACKUP) > 0
+
+
+def test_a_recovery_points_to_the_archive(start_cluster, archive):
+    cluster = start_cluster(STEADY)
+    survivor, lost = cluster.wait_serving(), cluster.followers()
+    catch_up(survivor, archive)
+    for server in lost:
+        server.kill()
+    wait_until("it has no quorum", lambda: survivor.status()["leader_id"] == 0)
+    assert "the archive may hold these writes" in recover([survivor])
+
+
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
     node = start_node(NO_CHECKS | {"metrics.port": free_port(), "raft.log-max-bytes": "4mb",
                                    "raft.checkpoint-bytes": "1mb", "raft.max-entry-bytes": "1mb"})
@@ -389,6 +408,20 @@ def test_an_archiver_needs_rights_and_the_listing_hides_passwords(node, archive)
     succeeded(ctl("--password", "secret", "archive", archive, "--once", node=node))
     lines = [line for line in listed(archive, "--whole") if "_user" in line]
     assert len(lines) >= 2 and not re.search("secret|another|[0-9a-f]{64}", "".join(lines))
+
+
+def test_an_archiver_follows_a_change_of_its_password(node, archive, tmp_path):
+    def set_password(password):
+        (tmp_path / "password").write_text(password)
+        ok(node.command("ACL", "SETUSER", "archiver", "reset", "on", f">{password}", "+@admin", "+raft.status"))
+
+    set_password("first")
+    with archiver(node, archive, "--user", "archiver", "--password-file", tmp_path / "password") as said:
+        wait_until("it has a backup", lambda: "stored a backup" in said())
+        set_password("second")
+        assert node.command("CLIENT", "KILL", "USER", "archiver") > 0
+        ok(node.command("SET", "late-job", 1))
+        wait_until("the write is archived", lambda: "late-job" in ctl("log", archive).stdout, pause=0.1)
 
 
 @pytest.mark.slow

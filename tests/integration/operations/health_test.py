@@ -27,6 +27,7 @@ WARNING, DEGRADED, UNAVAILABLE = "warning", "degraded", "unavailable"
 READY, UNREADY = True, False
 # The severity of each condition that this file provokes, and whether the node stays ready.
 KINDS = {
+    "archiver-silent": (DEGRADED, READY),
     "busy": (UNAVAILABLE, UNREADY),
     "catching-up": (UNAVAILABLE, UNREADY),
     "certificate-expiring": (WARNING, READY),
@@ -35,6 +36,7 @@ KINDS = {
     "disk-full": (UNAVAILABLE, READY),
     "disk-low": (DEGRADED, READY),
     "disk-stalled": (DEGRADED, READY),
+    "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
     "loading": (UNAVAILABLE, UNREADY),
     "log-full": (UNAVAILABLE, UNREADY),
@@ -53,6 +55,7 @@ KINDS = {
     "shard-down": (DEGRADED, READY),
     "shard-not-archived": (DEGRADED, READY),
     "shutting-down": (UNAVAILABLE, UNREADY),
+    "slow-script": (UNAVAILABLE, READY),
     "storage-failed": (UNAVAILABLE, UNREADY),
     "threads-stalled": (UNAVAILABLE, UNREADY),
     "too-few-replicas": (UNAVAILABLE, UNREADY),
@@ -134,7 +137,7 @@ def check_status(node, name):
     severities = {each["severity"] for each in held.values()}
     health = next((each for each in (UNAVAILABLE, DEGRADED) if each in severities), "healthy")
     assert (status["health"], status["ready"]) == (health, "yes" if all(KINDS[each][1] for each in held) else "no")
-    if "busy" not in held:  # As in Redis, a busy node refuses INFO.
+    if not {"busy", "slow-script"} & set(held):  # As in Redis, a busy node refuses INFO.
         with node.client() as client:
             fields = info(client, "health")
         assert fields["health"] == health
@@ -249,6 +252,34 @@ def test_a_busy_script_fails_ping_until_it_is_killed():
             ok(node.command("SCRIPT", "KILL"))
         assert error_of(client.read())
     ended(node, "busy")
+
+
+def test_a_slow_script_that_writes_leaves_the_node_ready():
+    node = lone_node({"busy-reply-threshold": 50, "storage.apply-work-limit": 1 << 60})
+    with node.client() as client:
+        client.send(encode("EVAL", "redis.call('INCR', 'k') while true do end", 0))
+        try:
+            shown(node, "slow-script")
+            assert probe(node, "/readyz")[0] == 200
+        finally:
+            node.kill()
+
+
+def test_an_archiver_that_misses_its_mark_is_reported_after_a_restart_too():
+    node = lone_node()
+    ok(node.command("RAFT.ARCHIVE", "MARK", node.status()["generation_id"], 1, 1))
+    shown(node, "archiver-silent")
+    node.kill()
+    ok(node.start().command(*advice(shown(node, "archiver-silent"), "RAFT.ARCHIVE FORGET")))
+    await_healthy(node)
+
+
+def test_databases_that_cluster_mode_hides_are_reported():
+    node = lone_node()
+    ok(node.command("SET", "session", "x", db=3))
+    node.stop()
+    node.args["cluster-enabled"] = "yes"
+    assert "database 3" in shown(node.start(), "hidden-databases")["message"]
 
 
 @pytest.mark.slow

@@ -46,6 +46,11 @@ WatchedCall::~WatchedCall() {
 
 void ScriptWatch::SetThresholdMs(int64_t ms) { g_threshold_ns.store(ms * kNsPerMs); }
 
+bool ScriptWatch::busy_everywhere() {
+  MutexLock lock(Calls().mu);
+  return !std::ranges::all_of(Calls().calls, [](WatchedCall* call) { return call->killable_; });
+}
+
 std::string ScriptWatch::BusyError() {
   MutexLock lock(Calls().mu);
   const bool function = !Calls().calls.empty() && Calls().calls.front()->function_;

@@ -44,6 +44,8 @@ class ScriptWatch {
   static void SetThresholdMs(int64_t ms);
   // Returns true while commands are refused with BUSY.
   static bool busy() { return busy_.load(std::memory_order_relaxed) != 0; }
+  // Returns true if one of the busy scripts is a replicated call, which all nodes run.
+  static bool busy_everywhere();
   static std::string BusyError();
 
   struct Running {
