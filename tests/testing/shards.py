@@ -10,6 +10,7 @@ from testing.wait import wait_until
 
 SLOTS = 16384
 ENDED = ("success", "failed", "cancelled")  # The final states of a migration.
+PAUSED = "DEBUG SLOTMIGRATION has paused a migration"
 
 
 def key_slot(key):
@@ -180,8 +181,11 @@ class Shards:
         wait_until("the directory has all addresses",
                    lambda: all(node["port"] for shard in shard_status(source)["shards"] for node in shard["nodes"]))
         ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
+        pauses = source.log.read_text().count(PAUSED)
         ok(self.admin(*migrate_command(self.leader(1), slot, slot)))
         await_migration(source, phase)
+        # The phase begins before its work, which waits for all stripes.
+        wait_until("the migration pauses", lambda: source.log.read_text().count(PAUSED) > pauses)
         ok(source.command("DBSIZE"))  # It waits for the stripes, so the slot states have followed the phase.
 
     def await_agreement(self, seconds=60):

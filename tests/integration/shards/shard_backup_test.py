@@ -117,7 +117,6 @@ def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, su
 
 
 def test_a_restore_stops_if_its_slots_leave_during_the_confirmation(shards, folder, tmp_path):
-    succeeded(ctl("backup", folder, node=shards.servers[0]))
     words, env = on_raft_ports(shards.servers[:1], "recover", "--shard", 1, "--from", folder)
     keyboard, terminal = os.openpty()
     with open(out := tmp_path / "out", "w") as output:

@@ -122,6 +122,7 @@ Status Export::Perform(const ExportDriver::Action& action) {
 }
 
 void Export::AwaitResume(Phase phase) const {
+  if (controls_.pause == phase) KIWI_LOG(kInfo, "DEBUG SLOTMIGRATION has paused a migration");
   while (controls_.pause == phase && Undecided()) local_.Never().Pause(5ms);
 }
 
