@@ -1053,7 +1053,7 @@ class Recovery {
                                        std::span<const ShardPlan> parts) {
     shards::SlotSet slots;
     for (const auto& [id, group] : cluster.groups) {
-      const auto is_part = [id = id](const ShardPlan& part) { return part.group().shard == id; };
+      const auto is_part = [&id](const ShardPlan& part) { return part.group().shard == id; };
       if (std::ranges::none_of(parts, is_part)) slots = slots | group.LeadersSlots();
     }
     return slots;

@@ -234,7 +234,8 @@ def test_a_watch_after_a_write_of_its_pipeline_loses_no_update(cluster):
     assert cluster.leader().command("GET", "count") == b"180"
 
 
-@pytest.mark.parametrize("transactions", [300, pytest.param(100_000, marks=[pytest.mark.soak, pytest.mark.timeout(900)])])
+@pytest.mark.parametrize("transactions",
+                         [300, pytest.param(100_000, marks=[pytest.mark.soak, pytest.mark.timeout(900)])])
 def test_other_keys_of_the_slot_abort_no_transaction(start_cluster, transactions):
     cluster = start_cluster(STEADY | NO_DISK)
     leader, follower = cluster.leader(), cluster.followers()[0]
