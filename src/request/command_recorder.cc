@@ -357,7 +357,9 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
 }
 
 void CommandRecorder::NoteReplayed(commands::Args args, int64_t elapsed_ns) const {
-  if (elapsed_ns < slow_ns_.load(std::memory_order_relaxed)) return;
+  // A threshold of 0 serves to trace this node's clients, not to find slow writes.
+  const int64_t slow_ns = slow_ns_.load(std::memory_order_relaxed);
+  if (slow_ns == 0 || elapsed_ns < slow_ns) return;
   const commands::Args inner = commands::InnerArgs(args);
   std::vector<std::string_view> shown(inner.begin(), inner.end());
   std::string program;
