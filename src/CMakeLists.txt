@@ -122,7 +122,7 @@ kiwi_library(cluster OFF_PATH LIBRARIES kiwi_request)
 kiwi_library(backup OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::expat)
 kiwi_library(monitoring OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
-                 monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js
+                 monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js monitoring/page/top.js
                  ${chartjs_INCLUDE_DIR}/chart.min.js)
 kiwi_library(search LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
 kiwi_library(server OFF_PATH LIBRARIES kiwi_backup kiwi_monitoring kiwi_search)

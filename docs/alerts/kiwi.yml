@@ -186,14 +186,16 @@ groups:
           description: "Replication does not undo mistakes. Check the backup job or kiwi-ctl archive."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwibackuptooold'
 
-      - alert: KiwiArchiveBehind
-        expr: max by (job) (kiwi_archive_lag_entries > on (job, instance) delta(kiwi_raft_commit_index[5m])) > 0
-        for: 5m
+      - alert: KiwiArchiveUnverified
+        expr: >
+          time() - max by (job) (kiwi_archive_verified_timestamp_seconds) > 3 * 86400
+          and max by (job) (kiwi_archive_restores_until_timestamp_seconds) != 0
+        for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "The archive of {{ $labels.job }} lacks {{ $value | humanize }} entries, some older than five minutes"
-          description: "A restore cannot reach these writes. Check kiwi-ctl archive and its disk."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiarchivebehind'
+          summary: "No restore drill of {{ $labels.job }} has passed for three days"
+          description: "The archiver prints why it skips its drills."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiarchiveunverified'
 
       - alert: KiwiAuditLinesLost
         expr: >

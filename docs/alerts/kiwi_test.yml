@@ -253,6 +253,26 @@ tests:
           - {labels: '{alertname="KiwiMemoryPressure", job="kiwi"}', value: 1}
       - {expr: 'ALERTS{alertname="KiwiOutOfMemory"}', eval_time: 5m30s}  # The failed scrape was two minutes ago.
 
+  - name: One archive has not been verified for days, one has, and one cluster has no archive
+    interval: 1m
+    input_series:
+      - {series: 'kiwi_archive_verified_timestamp_seconds{job="kiwi-old", instance="a"}', values: '-300000x130'}
+      - {series: 'kiwi_archive_restores_until_timestamp_seconds{job="kiwi-old", instance="a"}', values: '1x130'}
+      - {series: 'kiwi_archive_verified_timestamp_seconds{job="kiwi-new", instance="b"}', values: '-60x130'}
+      - {series: 'kiwi_archive_restores_until_timestamp_seconds{job="kiwi-new", instance="b"}', values: '1x130'}
+      - {series: 'kiwi_archive_verified_timestamp_seconds{job="kiwi-none", instance="c"}', values: '-300000x130'}
+      - {series: 'kiwi_archive_restores_until_timestamp_seconds{job="kiwi-none", instance="c"}', values: '0x130'}
+    alert_rule_test:
+      - {alertname: KiwiArchiveUnverified, eval_time: 1h}
+      - alertname: KiwiArchiveUnverified
+        eval_time: 2h5m
+        exp_alerts:
+          - exp_labels: {job: kiwi-old, severity: warning}
+            exp_annotations:
+              summary: No restore drill of kiwi-old has passed for three days
+              description: The archiver prints why it skips its drills.
+              runbook_url: docs/guides/runbooks.md#kiwiarchiveunverified
+
   # The test's clock starts at 0, so -93600 is 26 hours earlier.
   - name: One cluster has an old backup, one has none, and one has a new backup from one of its nodes
     interval: 15s
@@ -280,24 +300,19 @@ tests:
         eval_time: 12m
         exp_samples: [{labels: '{job="kiwi-old"}', value: 1}, {labels: '{job="kiwi-never"}', value: 1}]
 
-  - name: An audit log and an archiver fail; another archiver keeps up with many writes
+  - name: An audit log fails; another is only limited
     interval: 15s
     input_series:
       - *monitored
       - {series: 'kiwi_audit_lost_lines_total{job="kiwi", instance="a", reason="overflow"}', values: '0x54'}
       - {series: 'kiwi_audit_write_errors_total{job="kiwi", instance="a"}', values: '0x4 1+1x50'}
       - {series: 'kiwi_audit_lost_lines_total{job="kiwi-busy", instance="b", reason="rate"}', values: '0+5x54'}
-      - {series: 'kiwi_raft_commit_index{job="kiwi", instance="a", node="1"}', values: '0+1x54'}
-      - {series: 'kiwi_archive_lag_entries{job="kiwi", instance="a"}', values: '0+1x54'}
-      - {series: 'kiwi_raft_commit_index{job="kiwi-busy", instance="b", node="1"}', values: '0+90000x54'}
-      - {series: 'kiwi_archive_lag_entries{job="kiwi-busy", instance="b"}', values: '6000x54'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples:
           - {labels: '{alertname="KiwiAuditLinesLost", job="kiwi"}', value: 1}
-          - {labels: '{alertname="KiwiArchiveBehind", job="kiwi"}', value: 1}
 
   - name: The migrations of one shard fail, and those of another mostly succeed
     interval: 15s

@@ -4,37 +4,44 @@
 
 #include <algorithm>
 #include <optional>
-#include <tuple>
 #include <utility>
 
 #include "backup/frame.h"
+#include "backup/target.h"
 #include "base/build.h"
-#include "base/log.h"
-#include "datadir/small_file.h"
+#include "base/fields.h"
 #include "request/engine.h"
-#include "storage/fs/filesystem.h"
+#include "request/internal_write.h"
 
 namespace kiwi::backup {
 namespace {
 
-constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
-constexpr char kBackupMarkName[] = "/backup-mark";
 // The size limit of a frame. A frame with a single entry may exceed it.
 constexpr uint64_t kFrameBytes = 4 << 20;
-// The archiver's position is saved only this often. If the saved position is stale after a restart,
-// the node merely retains more entries.
-constexpr int64_t kStoreIntervalNs = 10'000'000'000;
+// Each fetch reads the waiting reports again, so an idle cluster sends them every few hours.
+constexpr size_t kWaitingReportsMax = 1024;
 
-struct BackupMark {
-  uint64_t generation = 0;
-  int64_t backup_unix_s = 0;
-  raft::LogIndex archived = 0;
-  int64_t next_mark_ms = 0;
+constexpr health::Kind kArchiveBehind = {
+    "archive-behind", health::Severity::kDegraded, health::kNoEffect,
+    "start kiwi-ctl archive, or remove the cause that it prints; if it is gone for good, run "
+    "RAFT.ARCHIVE FORGET"};
+constexpr health::Kind kArchiveFailed = {
+    "archive-failed", health::Severity::kDegraded, health::kNoEffect,
+    "remove the cause, or archive into a new location; a restarted archiver checks again at once"};
 
-  static auto Fields(auto& m) {
-    return std::tie(m.generation, m.backup_unix_s, m.archived, m.next_mark_ms);
+bool HoldsOnlyReports(const raft::Entry& entry) {
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  if (entry.type != raft::EntryType::kNormal || !raft::ReadEnvelope(&in, &envelope).ok())
+    return false;
+  for (raft::RecordReader reader; reader.Next(&in);) {
+    if (reader.kind() == raft::RecordKind::kOrigin || reader.kind() == raft::RecordKind::kGuard)
+      continue;
+    if (reader.kind() != raft::RecordKind::kCommand || reader.command().args[0] != kStateCommand)
+      return false;
   }
-};
+  return true;
+}
 
 Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex index) {
   const Result<std::vector<raft::Entry>> entries = log.Entries(index, index + 1, raft::kNoLimit);
@@ -46,44 +53,102 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
 }  // namespace
 
 ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
-    : engine_(*engine), node_(engine->node()), clock_(clock), marked_ns_(clock->MonotonicNs()) {
-  if (engine_.disk().log_on_disk()) Load();
+    : engine_(*engine), node_(engine->node()), clock_(clock) {
+  engine_.keyspace().records().AddListener(this);
+  if (const Result<raft::InitialState> state = engine_.disk().log().GetInitialState(); state.ok())
+    Load(state->membership.generation);
 }
 
-// Loads the `backup-mark` file. Ignores the file if it is damaged, or if it was written before a
-// recovery changed Membership::generation.
-void ArchiveService::Load() {
-  const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.disk().path() + kBackupMarkName);
-  const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
-  const Result<raft::InitialState> state = engine_.disk().log().GetInitialState();
-  if (!mark || !state.ok() || mark->generation != state->membership.generation) return;
-  last_backup_unix_s_ = mark->backup_unix_s;
-  next_mark_ms_ = mark->next_mark_ms;
-  node_.persister().SetArchived(mark->archived);
+// --- the state ---
+
+void ArchiveService::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == kStateRecord) OnRecordsReplaced();
 }
 
-Status ArchiveService::Store() {
-  if (!engine_.disk().log_on_disk()) return {};
-  const raft::LogIndex archived = node_.persister().archived();
-  const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived,
-                           next_mark_ms_.load()};
-  stored_ns_ = clock_->MonotonicNs();
-  const Status status =
-      storage::ReplaceFile(engine_.disk().path() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
-  if (status.ok()) {
-    stored_index_ = archived;
-  } else {
-    KIWI_LOG(kWarn, "cannot record the state of backups error=\"{}\"", status.ToString());
+void ArchiveService::OnRecordsReplaced() { Load(node_.membership().generation); }
+
+void ArchiveService::Load(uint64_t generation) {
+  const keyspace::Records::Text text = engine_.keyspace().records().Find(kStateRecord);
+  State state = Decode<State>(text != nullptr ? *text : "").value_or(State());
+  if (state.generation != generation) state = {};
+  node_.persister().SetArchived(state.archive.index);
+  MutexLock lock(mu_);
+  // A new archiver gets the time to catch up once.
+  if (state.archive.complete_index != state_.archive.complete_index ||
+      state_.archive.patience_ms == 0)
+    complete_ns_ = clock_->MonotonicNs();
+  state_ = std::move(state);
+}
+
+State ArchiveService::state() const {
+  MutexLock lock(mu_);
+  return state_;
+}
+
+Status ArchiveService::Change(const StateChange& change) {
+  return request::ExecuteInternalChange(node_, {std::string(kStateCommand), Encode(change)});
+}
+
+Status ArchiveService::Report(uint64_t generation, ArchiveState archive) {
+  KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
+  // A single run must not hide that the archiver of another location has died.
+  const ArchiveState known = state().archive;
+  if (archive.patience_ms == 0 && known.patience_ms != 0) {
+    if (archive.location != known.location) return {};
+    archive.patience_ms = known.patience_ms;
   }
-  return status;
+  return Change({.generation = generation, .archive = std::move(archive)});
 }
 
-void ArchiveService::SetArchived(raft::LogIndex index) {
-  const bool first = node_.persister().archived() == 0;
-  node_.persister().SetArchived(index);
-  const bool due = first || !stored_ns_ || clock_->MonotonicNs() - *stored_ns_ >= kStoreIntervalNs;
-  if (due && index != stored_index_) (void)Store();
+Status ArchiveService::NoteBackup(std::string location) {
+  return Change({.generation = node_.membership().generation,
+                 .backup = StoredBackup{std::move(location), clock_->WallMs()}});
 }
+
+Status ArchiveService::Forget() {
+  return Change({.generation = node_.membership().generation, .archive = ArchiveState()});
+}
+
+void ArchiveService::CheckConditions(health::ConditionList& out) const {
+  // A node that cannot apply the log would blame the archiver for the missing reports.
+  const bool current = out.found().ready();
+  MutexLock lock(mu_);
+  const ArchiveState& archive = state_.archive;
+  const bool overdue = archive.patience_ms != 0 &&
+                       (clock_->MonotonicNs() - complete_ns_) / 1'000'000 > archive.patience_ms;
+  out.Check(kArchiveBehind,
+            health::If(current && overdue,
+                       fmt::format("the archiver has stopped or cannot keep up, so {} may lack "
+                                   "the writes since {}",
+                                   archive.location, FormatUtc(archive.complete_unix_ms))));
+  out.Check(kArchiveFailed, archive.fault.empty() ? archive.drill_fault : archive.fault);
+}
+
+void ArchiveService::AddStats(metrics::Report& out) const {
+  const State now = state();
+  const StoredBackup newest = now.NewestBackup();
+  const raft::LogIndex held = node_.persister().archived();
+  const metrics::Rows fields(out, metrics::kInfoRaft);
+  fields.Field("backup_location", newest.location);
+  fields.Field("backup_unix_ms", newest.unix_ms);
+  fields.Field("archive_location", now.archive.location);
+  fields.Field("archive_restores_until_unix_ms", now.archive.restores_until_unix_ms());
+  fields.Field("archive_verified_unix_ms", now.archive.verified_unix_ms);
+  fields.Field("archived_index", held == 0 ? 0 : std::max(held, covered_.load()));
+  const metrics::Rows rows(out, metrics::kPageStorage);
+  if (!rows) return;
+  rows.Gauge({"kiwi_last_backup_timestamp_seconds",
+              "Unix time of the cluster's last stored backup; 0: none."},
+             newest.unix_ms / 1000);
+  rows.Gauge({"kiwi_archive_restores_until_timestamp_seconds",
+              "Unix time until which the archive restores all writes; 0: it restores nothing."},
+             now.archive.restores_until_unix_ms() / 1000);
+  rows.Gauge({"kiwi_archive_verified_timestamp_seconds",
+              "Unix time of the last restore drill that has passed; 0: none."},
+             now.archive.verified_unix_ms / 1000);
+}
+
+// --- serving entries ---
 
 Status ArchiveService::CheckArchiver(uint64_t generation) const {
   if (!engine_.disk().persistent()) {
@@ -94,11 +159,16 @@ Status ArchiveService::CheckArchiver(uint64_t generation) const {
   return {StatusCode::kMismatch, "the archive belongs to another cluster or generation"};
 }
 
-Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index) {
+Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index,
+                                           raft::LogIndex goal) {
   KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
+  ArchivePiece piece;
+  piece.unix_ms = clock_->WallMs();
+  // A deposed leader does not know what its successor has committed.
+  const bool current =
+      node_.ReadAllowed() || node_.ReadBarrier().Wait(node_.runtime().After(250ms)).ok();
   const raft::NodeStatus status = node_.GetStatus();
   if (status.diverged) return Status(StatusCode::kBusy, "the log of this node has diverged");
-  ArchivePiece piece;
   piece.commit_index = status.commit_index;
   piece.leads = status.role == raft::Role::kLeader;
   piece.stamp = fmt::format("build={} level={} key={}", BuildId(), node_.feature_level(),
@@ -110,26 +180,34 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
                               "lost committed writes. Archive into a new directory",
                               index));
   }
-  {
-    MutexLock lock(mu_);
-    SetArchived(index);
-  }
+  node_.persister().SetArchived(index);
   const raft::LogIndex last = std::min(status.commit_index, engine_.disk().log().LastIndex());
+  piece.complete = current && piece.leads && index >= status.commit_index;
   if (index >= last) return piece;
-  Result<std::string> frame = ReadFrame(generation, index, last);
+
+  const auto entries = engine_.disk().log().Entries(index + 1, last + 1, kFrameBytes);
+  const bool reaches_commit =
+      piece.leads && entries.ok() && entries->back().index == status.commit_index;
+  if (reaches_commit && index >= goal && entries->size() <= kWaitingReportsMax &&
+      std::ranges::all_of(*entries, HoldsOnlyReports)) {
+    covered_ = status.commit_index;
+    piece.complete = current;
+    return piece;
+  }
+  Result<std::string> frame =
+      entries.ok() ? MakeFrame(generation, index, *entries) : entries.status();
   piece.compacted = frame.status().code() == StatusCode::kCompacted;
   if (piece.compacted) return piece;
   KIWI_ASSIGN_OR_RETURN(piece.frame, std::move(frame));
+  piece.complete = current && reaches_commit && !piece.frame.empty();
   return piece;
 }
 
-Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogIndex index,
-                                              raft::LogIndex last) {
+Result<std::string> ArchiveService::MakeFrame(uint64_t generation, raft::LogIndex index,
+                                              const std::vector<raft::Entry>& entries) {
   KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.disk().log().TermAt(index));
   KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint,
                         ReadFingerprint(engine_.disk().log(), index));
-  KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
-                        engine_.disk().log().Entries(index + 1, last + 1, kFrameBytes));
   // Check the entries against the Raft core's log. The disk may still hold an old leader's
   // uncommitted entries, which the core has already replaced.
   bool committed = false;
@@ -143,45 +221,6 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogInde
   if (!committed || !node_.runtime().After(2s).Poll(synced, {1ms, 50ms})) return std::string();
   return EncodeFrame(generation, previous_term, previous_fingerprint, entries,
                      engine_.disk().shared_keys());
-}
-
-Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index, int64_t next_mark_ms) {
-  KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
-  MutexLock lock(mu_);
-  // Never move the position backwards: a Fetch may already have advanced it beyond `index`.
-  SetArchived(std::max(index, node_.persister().archived()));
-  if (next_mark_ms == 0) return {};  // It does not stand in for one that has promised a mark.
-  marked_ns_ = clock_->MonotonicNs();
-  if (next_mark_ms_.exchange(next_mark_ms) != next_mark_ms) (void)Store();
-  return {};
-}
-
-Status ArchiveService::Forget() {
-  MutexLock lock(mu_);
-  if (node_.persister().archived() == 0 && stored_index_ == 0) return {};
-  node_.persister().SetArchived(0);
-  next_mark_ms_ = 0;
-  return Store();
-}
-
-void ArchiveService::NoteBackup() {
-  MutexLock lock(mu_);
-  last_backup_unix_s_ = clock_->WallMs() / 1000;
-  (void)Store();
-}
-
-std::string ArchiveService::DescribeSilence() const {
-  const int64_t promised_ms = next_mark_ms_.load();
-  const int64_t silent_ms = (clock_->MonotonicNs() - marked_ns_.load()) / 1'000'000;
-  if (promised_ms == 0 || silent_ms <= promised_ms) return {};
-  return fmt::format(
-      "the archiver has stopped reporting; as far as is known, the archive ends at entry {}",
-      node_.persister().archived());
-}
-
-uint64_t ArchiveService::lag_entries() const {
-  const raft::LogIndex archived = node_.persister().archived();
-  return archived == 0 ? 0 : std::max(node_.GetStatus().commit_index, archived) - archived;
 }
 
 }  // namespace kiwi::backup

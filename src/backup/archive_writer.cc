@@ -217,6 +217,29 @@ Status Writer::ExpireBefore(int64_t unix_ms) {
   return RemoveUnlisted(names);
 }
 
+Result<Writer::Loss> Writer::FindLoss() const {
+  if (manifest_.backups.empty()) return Loss();
+  if (const Status read = ReadManifest(dir_).status(); !read.ok()) {
+    if (read.code() == StatusCode::kNetwork) return read;
+    return Loss{std::string(read.message()), /*hits_newest=*/true};
+  }
+  const Layout stored = layout();
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListArchiveFiles(stored.folder));
+  const std::set<std::string> present(names.begin(), names.end());
+  Loss loss;
+  const auto look_for = [&](const auto& file, bool needed_by_newest) {
+    if (present.contains(stored.NameOf(file))) return;
+    loss.description = stored.PathOf(file) + " is missing";
+    loss.hits_newest |= needed_by_newest;
+  };
+  const Backup& newest = manifest_.backups.back();
+  for (const LogFile& log : manifest_.logs) {
+    if (log.last > manifest_.backups.front().index) look_for(log, log.last > newest.index);
+  }
+  for (const Backup& backup : manifest_.backups) look_for(backup, &backup == &newest);
+  return loss;
+}
+
 Status Writer::Commit() {
   const Status status = WriteManifest(dir_, manifest_, &etag_);
   if (status.code() != StatusCode::kBusy) return status;

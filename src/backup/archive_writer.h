@@ -50,6 +50,15 @@ class Writer {
   Status AddBackup(const Backup& backup);
   // Removes the files that are not needed to restore to `unix_ms` or any later time.
   Status ExpireBefore(int64_t unix_ms);
+  // Makes the next frame begin a new log file.
+  void EndLogFile();
+
+  struct Loss {
+    std::string description;   // Empty if nothing is missing.
+    bool hits_newest = false;  // A restore from the newest backup needs a missing file.
+  };
+  // Checks that the manifest can be read, and that all its files exist. Reads none of them.
+  Result<Loss> FindLoss() const;
 
  private:
   explicit Writer(std::string dir) : dir_(std::move(dir)) {}
@@ -62,8 +71,6 @@ class Writer {
   // Both store a frame whose last entry is `last`, and add it to manifest_.logs.
   Status AppendToFile(std::string_view record, raft::LogIndex last);
   Status AppendToBucket(std::string_view record, raft::LogIndex last);
-  // Makes the next frame begin a new log file.
-  void EndLogFile();
   Status Commit();
   // Commits a changed manifest, and removes the files that it does not list.
   Status CommitAndClean();

@@ -156,16 +156,9 @@ void BackupFetches::DropIdle() {
 
 void Backups::AddStats(metrics::Report& out) {
   saver.AddStats(out);
-  metrics::Rows(out, metrics::kInfoRaft)
-      .Field("archived_index", engine.node().persister().archived());
+  archive.AddStats(out);
   const metrics::Rows rows(out, metrics::kPageStorage);
   if (!rows) return;
-  rows.Gauge({"kiwi_last_backup_timestamp_seconds",
-              "Unix time of the last stored backup that this node has served; 0: none."},
-             archive.last_backup_unix_s());
-  rows.Gauge({"kiwi_archive_lag_entries",
-              "Committed entries that kiwi-ctl archive has not stored; 0 without an archiver."},
-             archive.lag_entries());
   rows.Gauge({"kiwi_encryption_key_source_failed",
               "1 while the key file or command fails or lacks a needed key, so that the node would "
               "fail to restart."},

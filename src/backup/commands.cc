@@ -1,10 +1,14 @@
 // The commands that save a node's data: SAVE and its variants, backups, the archive, and key
 // rotation.
 
+#include <algorithm>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "backup/backup.h"
+#include "base/fields.h"
 #include "base/numbers.h"
 #include "base/scheduler/worker_pool.h"
 #include "cluster/shards/sharding.h"
@@ -79,10 +83,36 @@ void WriteCheckpoint(Context& ctx) {
   ReplyChange(ctx, ctx.server->backups->engine.node().applier().WaitCheckpoint());
 }
 
+// A report ends up in lines of INFO and of the log. Returns false after writing an error.
+bool CheckReportText(Context& ctx, std::string_view text) {
+  constexpr size_t kTextBytesMax = 4096;
+  const auto is_control = [](unsigned char c) { return c < ' '; };
+  if (text.size() <= kTextBytesMax && std::ranges::none_of(text, is_control)) return true;
+  ctx.reply.Error("ERR a location or a fault must be one line of at most 4096 bytes");
+  return false;
+}
+
+void ApplyStateChange(Context& ctx) {
+  std::optional<backup::StateChange> change = Decode<backup::StateChange>(ctx.args[1]);
+  if (!change) return ctx.reply.Error(kSyntaxError);
+  keyspace::Records& records = ctx.keyspace.records();
+  const keyspace::Records::Text text = records.Find(backup::kStateRecord);
+  backup::State state =
+      Decode<backup::State>(text != nullptr ? *text : "").value_or(backup::State());
+  if (std::exchange(state.generation, change->generation) != change->generation) {
+    state.backup = {};
+    state.archive = {};
+  }
+  if (change->backup) state.backup = *std::move(change->backup);
+  if (change->archive) state.archive = *std::move(change->archive);
+  records.Set(backup::kStateRecord, Encode(state));
+  ctx.reply.Ok();
+}
+
 void FetchBackup(Context& ctx) {
-  if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "stored")) {
-    ctx.server->backups->archive.NoteBackup();
-    return ctx.reply.Ok();
+  if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[1], "stored")) {
+    if (!CheckReportText(ctx, ctx.args[2])) return;
+    return ReplyChange(ctx, ctx.server->backups->archive.NoteBackup(std::string(ctx.args[2])));
   }
   int64_t position = 0;
   if (!RangeArg(ctx, ctx.args[1], 0, INT64_MAX, &position)) return;
@@ -110,8 +140,8 @@ void FetchBackup(Context& ctx) {
 
 // --- the archive ---
 
-bool ArchivePositionArgs(Context& ctx, uint64_t* generation, uint64_t* index) {
-  if (ParseUint64(ctx.args[2], generation) && ParseUint64(ctx.args[3], index)) return true;
+bool UnsignedArg(Context& ctx, std::string_view text, uint64_t* value) {
+  if (ParseUint64(text, value)) return true;
   ctx.reply.Error(kNotInteger);
   return false;
 }
@@ -129,26 +159,36 @@ void ReplyArchiveError(Context& ctx, const Status& error) {
 void ArchiveFetch(Context& ctx) {
   uint64_t generation = 0;
   uint64_t index = 0;
-  if (!ArchivePositionArgs(ctx, &generation, &index)) return;
-  const Result<backup::ArchivePiece> piece = ctx.server->backups->archive.Fetch(generation, index);
+  uint64_t goal = 0;
+  if (!UnsignedArg(ctx, ctx.args[2], &generation) || !UnsignedArg(ctx, ctx.args[3], &index) ||
+      !UnsignedArg(ctx, ctx.args[4], &goal))
+    return;
+  backup::ArchiveService& archive = ctx.server->backups->archive;
+  const Result<backup::ArchivePiece> piece = archive.Fetch(generation, index, goal);
   if (!piece.ok()) return ReplyArchiveError(ctx, piece.status());
   const bool sharded = ctx.server->sharding != nullptr && ctx.server->sharding->sharded();
   ReplyMap(ctx.reply, {{"commit_index", piece->commit_index},
                        {"sharded", sharded},
                        {"leads", piece->leads},
                        {"compacted", piece->compacted},
+                       {"complete", piece->complete},
+                       {"unix_ms", piece->unix_ms},
+                       {"data_bytes", ctx.server->backups->engine.keyspace().memory_bytes()},
+                       {"report", Encode(archive.state().archive)},
                        {"stamp", piece->stamp},
                        {"frame", piece->frame}});
 }
 
-void ArchiveMark(Context& ctx) {
+void ArchiveReport(Context& ctx) {
   uint64_t generation = 0;
-  uint64_t index = 0;
-  if (!ArchivePositionArgs(ctx, &generation, &index)) return;
-  int64_t next_ms = 0;
-  if (!RangeArg(ctx, ctx.args[4], 0, INT64_MAX, &next_ms)) return;
-  const auto marked = ctx.server->backups->archive.Mark(generation, index, next_ms);
-  if (!marked.ok()) return ReplyArchiveError(ctx, marked);
+  if (!UnsignedArg(ctx, ctx.args[2], &generation)) return;
+  std::optional<backup::ArchiveState> report = Decode<backup::ArchiveState>(ctx.args[3]);
+  if (!report) return ctx.reply.Error(kSyntaxError);
+  if (!CheckReportText(ctx, report->location) || !CheckReportText(ctx, report->fault) ||
+      !CheckReportText(ctx, report->drill_fault))
+    return;
+  const Status recorded = ctx.server->backups->archive.Report(generation, *std::move(report));
+  if (!recorded.ok()) return ReplyArchiveError(ctx, recorded);
   ctx.reply.Ok();
 }
 
@@ -182,28 +222,29 @@ constexpr CommandSpec kBackupCommands[] = {
 };
 
 constexpr CommandSpec kArchiveSubcommands[] = {
-    Spec("fetch", ArchiveFetch, 4, kWithData, kNoKeys,
-         {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
-          "Returns the committed entries after an index."}),
+    Spec("fetch", ArchiveFetch, 5, kWithData, kNoKeys,
+         {"generation-id index goal", "7.0.0", "O(N) where N is the size of the reply",
+          "Returns the committed entries after an index. From the index `goal` on, the archiver's "
+          "own reports are sent only along with another write."}),
     Spec("forget", ArchiveForget, 2, kWithData, kNoKeys,
-         {"", "7.0.0", "O(N) where N is the size of the reply",
-          "Makes this node forget its archiver."}),
+         {"", "7.0.0", kReplicated, "Makes the cluster forget its archive."}),
     Help("7.0.0"),
-    Spec("mark", ArchiveMark, 5, kWithData, kNoKeys,
-         {"generation-id index next-mark-ms", "7.0.0", "O(N) where N is the size of the reply",
-          "Records the last log index that the archive holds, and within how many milliseconds the "
-          "next mark is due; 0: never."}),
+    Spec("report", ArchiveReport, 4, kWithData, kNoKeys,
+         {"generation-id state", "7.0.0", kReplicated,
+          "Records how far the archive reaches, and its faults. The state is binary."}),
 };
 
 constexpr CommandSpec kRaftBackupCommands[] = {
+    Spec(backup::kStateCommand, ApplyStateChange, 2, kWrite | kInternal, kNoKeys,
+         {"", "7.0.0", "O(1)", "Records a stored backup, or the state of the archive."}),
     Container("raft.archive", kArchiveSubcommands, "7.0.0", "Serves kiwi-ctl archive."),
     Spec("raft.fetch_backup", FetchBackup, -2, kWithData, kNoKeys,
-         {"(offset [STALE] | STORED)", "7.0.0",
+         {"(offset [STALE] | STORED location)", "7.0.0",
           "O(N) where N is the number of keys, over all pieces",
           "Returns the next piece of a backup, starting at an offset. Offset 0 begins a new backup "
           "of all acknowledged writes, and an empty piece ends it. With STALE, the backup holds "
-          "the data that this node has, and the node does not ask the leader. STORED says that a "
-          "backup is durable in its place, and sets the time of the last backup."}),
+          "the data that this node has, and the node does not ask the leader. STORED records that "
+          "a backup is durable at a location."}),
     Spec("raft.rotate_key", RotateKey, 1, kWithData, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of keys",
           "Reads this node's encryption keys again, and rewrites its data under the first one. "

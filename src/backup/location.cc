@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <filesystem>
 #include <set>
 #include <utility>
 
@@ -112,6 +113,15 @@ class BucketFiles final : public storage::Files {
 }  // namespace
 
 bool InBucket(std::string_view location) { return location.starts_with(s3::kScheme); }
+
+std::string AbsoluteLocation(const std::string& location) {
+  std::error_code ignored;
+  std::string absolute =
+      InBucket(location) ? location
+                         : std::filesystem::absolute(location, ignored).lexically_normal().string();
+  while (absolute.size() > 1 && absolute.ends_with('/')) absolute.pop_back();
+  return absolute;
+}
 
 std::string TemporaryFolder() {
   const char* const chosen = std::getenv("TMPDIR");

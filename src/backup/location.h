@@ -18,6 +18,8 @@
 namespace kiwi::backup {
 
 bool InBucket(std::string_view location);
+// Returns the location in a form that does not depend on the working directory.
+std::string AbsoluteLocation(const std::string& location);
 
 // Returns $TMPDIR, or else /tmp. Files on their way to or from a bucket are kept there.
 std::string TemporaryFolder();

@@ -112,8 +112,9 @@ class Replayer {
           entry.status().code() == StatusCode::kNotFound && host_.meta.index >= end_min_;
       if (target_.position == next || (at_end && target_.empty())) return {};
       return {at_end ? StatusCode::kUnavailable : entry.status().code(),
-              fmt::format("{}; --until-index {} restores the data as of {}",
-                          entry.status().message(), next.index, FormatUtc(UnixMs(host_.clock)))};
+              fmt::format("{}; --until-index {} restores the data as of {}{}",
+                          entry.status().message(), next.index, FormatUtc(UnixMs(host_.clock)),
+                          at_end ? ". For all archived writes, leave out the target" : "")};
     }
     return {};
   }
@@ -184,8 +185,9 @@ class Replayer {
 // Calls `take` with the newest backup before the target. If that backup is unreadable
 // or `take` fails, logs a warning and tries the next older backup. If all of them fail, returns the
 // first error.
-Status ChooseBackup(const Reader& archive, const Target& target,
+Status ChooseBackup(const Reader& archive, const RestoreSource& source,
                     FunctionRef<Status(const Backup&)> take) {
+  const Target& target = source.until;
   Status first_error;
   const std::vector<Backup>& backups = archive.manifest().backups;
   for (auto backup = backups.rbegin(); backup != backups.rend(); ++backup) {
@@ -193,7 +195,7 @@ Status ChooseBackup(const Reader& archive, const Target& target,
     const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
     Status status = host.ok() ? take(*backup) : host.status();
-    if (status.ok() || DownloadFailed(status)) return status;
+    if (status.ok() || DownloadFailed(status) || !source.falls_back) return status;
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
     if (first_error.ok()) first_error = status;
   }
@@ -278,7 +280,7 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
     const std::string path = reader.PathOf(backup);
     return LoadBackup(path, keys, feature_level).WithContext(path);
   };
-  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source.until, load));
+  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source, load));
   KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", source.path, host_.meta.index);
   const std::unique_ptr<storage::Files> unused = storage::OpenMemoryFiles();
   keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());

@@ -23,6 +23,8 @@ struct RestoreSource {
   std::string path;       // A backup or an archive.
   Target until = {};      // Only for an archive.
   bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
+  // If false, a damaged backup of an archive fails the restore, although an older one may work.
+  bool falls_back = true;
 };
 
 using KeyFilter = std::function<bool(std::string_view key)>;

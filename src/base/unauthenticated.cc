@@ -36,11 +36,15 @@ PeerSource SourceOf(int fd) {
   sockaddr_storage peer{};
   socklen_t length = sizeof peer;
   if (::getpeername(fd, reinterpret_cast<sockaddr*>(&peer), &length) != 0) return 0;
+  return SourceOf(peer);
+}
+
+PeerSource SourceOf(const sockaddr_storage& peer) {
   if (peer.ss_family == AF_INET) {
-    return Checksum64(AddressBytes(&reinterpret_cast<sockaddr_in&>(peer).sin_addr, 4));
+    return Checksum64(AddressBytes(&reinterpret_cast<const sockaddr_in&>(peer).sin_addr, 4));
   }
   if (peer.ss_family != AF_INET6) return 0;
-  return Checksum64(AddressBytes(&reinterpret_cast<sockaddr_in6&>(peer).sin6_addr, 8));
+  return Checksum64(AddressBytes(&reinterpret_cast<const sockaddr_in6&>(peer).sin6_addr, 8));
 }
 
 LoginThrottle::LoginThrottle() : seed_(EntropySeed()) {}

@@ -3,6 +3,8 @@
 // (docs/decisions/079-unauthenticated-connections.md).
 #pragma once
 
+#include <sys/socket.h>
+
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -19,6 +21,7 @@ using PeerSource = uint64_t;
 // Returns the PeerSource of a connected socket. All Unix sockets and broken connections map to the
 // same PeerSource.
 PeerSource SourceOf(int fd);
+PeerSource SourceOf(const sockaddr_storage& peer);
 
 // Slows down password guessing. A PeerSource may fail ten logins of one user name in a burst, and
 // then ten per second. Beyond that, replies to such logins are delayed. Successful logins are

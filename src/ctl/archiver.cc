@@ -20,11 +20,15 @@
 
 #include "backup/archive_writer.h"
 #include "backup/cluster_archive.h"
+#include "backup/location.h"
+#include "backup/state.h"
 #include "base/clock.h"
+#include "base/fields.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "base/runtime/runtime.h"
 #include "ctl/backup.h"
+#include "ctl/drill.h"
 #include "ctl/output.h"
 #include "ctl/shards/topology.h"
 
@@ -41,6 +45,11 @@ uint64_t UnsignedField(const Value& map, std::string_view name) {
   uint64_t number = 0;
   ParseUint64(map[name].text, &number);
   return number;
+}
+
+template <typename T>
+bool IsReady(const std::future<T>& result) {
+  return result.valid() && result.wait_for(std::chrono::seconds(0)) == std::future_status::ready;
 }
 
 // The state that the thread of one shard shares with ClusterArchiver. Thread-safe.
@@ -106,7 +115,9 @@ class ArchiveSource {
   // still has the entries. Requires connected(), and disconnects after an error or a leader change.
   // Returns kMismatch if the archive's log history differs from the cluster's, and kInvalidArgument
   // if the cluster refuses the command.
-  Result<Value> Fetch(uint64_t generation, uint64_t index);
+  Result<Value> Fetch(uint64_t generation, uint64_t index, uint64_t goal);
+  // Sends RAFT.ARCHIVE REPORT. Requires connected(), and may disconnect after an error.
+  Status Report(uint64_t generation, const backup::ArchiveState& state);
 
  private:
   const ArchivedShard& shard_;
@@ -148,9 +159,16 @@ Result<Value> ArchiveSource::Connect() {
   return status;
 }
 
-Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
+Status ArchiveSource::Report(uint64_t generation, const backup::ArchiveState& state) {
+  const Result<Value> reply = AskArchiveSource(
+      *leader_, {"RAFT.ARCHIVE", "REPORT", std::to_string(generation), Encode(state)});
+  if (!reply.ok() && reply.status().code() != StatusCode::kUnavailable) leader_.reset();
+  return reply.status();
+}
+
+Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index, uint64_t goal) {
   const std::vector<std::string> command = {"RAFT.ARCHIVE", "FETCH", std::to_string(generation),
-                                            std::to_string(index)};
+                                            std::to_string(index), std::to_string(goal)};
   Result<Value> reply = AskArchiveSource(*leader_, command);
   if (!reply.ok() || (*reply)["leads"].number() == 0) leader_.reset();
   if (!reply.ok() || (*reply)["compacted"].number() == 0) return reply;
@@ -166,108 +184,75 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
   return reply;
 }
 
-// Sends every member a "mark": the last log index that the archive has. Each member keeps the
-// entries after the mark in case it becomes the leader, and exports the archive lag as a metric. A
-// separate thread sends the marks, so that a dead member does not delay the archiver. The
-// destructor makes one last attempt to send the newest mark. Thread-safe.
-class ArchiveMarker {
+// Keeps the cluster's record of the archive current. It outlives the Writer, so that it can report
+// the failure of one. Not thread-safe.
+class ArchiveReporter {
  public:
-  struct Mark {
-    std::vector<Address> nodes;
-    uint64_t generation = 0;
-    uint64_t index = 0;
-    int64_t next_ms = 0;  // See backup::ArchiveService::Mark.
-  };
+  // The pointers must outlive the reporter.
+  ArchiveReporter(std::string location, ArchiveSource* source, Clock* clock)
+      : location_(std::move(location)), source_(*source), clock_(clock) {}
 
-  // `clock` must outlive the marker.
-  ArchiveMarker(client::ConnectOptions connect, Clock* clock)
-      : connect_(std::move(connect)), clock_(clock) {}
+  // Continues from the cluster's record in a reply to RAFT.ARCHIVE FETCH, if that describes this
+  // archive. Only the first call for a generation has an effect.
+  void Resume(const backup::Manifest& manifest, const Value& fetched) {
+    if (std::exchange(generation_, manifest.generation) == manifest.generation) return;
+    state_ = Decode<backup::ArchiveState>(fetched["report"].text).value_or(backup::ArchiveState());
+    if (state_.location != location_ || manifest.backups.empty()) state_ = {};
+    state_.location = location_;
+    sent_.reset();
+  }
+  backup::ArchiveState& state() { return state_; }
 
-  Status Start();
-  // Hands `mark` to the sender thread, replacing any earlier mark. Never waits for a member.
-  void Set(Mark mark) KIWI_EXCLUDES(mu_);
+  // Sends the state if it has news, or if a heartbeat is due. A failure is only a warning, because
+  // the nodes notice that reports are missing.
+  void Send() {
+    constexpr int64_t kHeartbeatNs = 10'000'000'000;
+    if (generation_ == 0 || !source_.connected()) return;
+    // Each report is an entry itself, so a later commit index alone is no news.
+    if (sent_ && sent_->complete_index != 0 && clock_->MonotonicNs() - sent_ns_ < kHeartbeatNs) {
+      sent_->complete_index = state_.complete_index;
+      sent_->complete_unix_ms = state_.complete_unix_ms;
+      if (sent_ == state_) return;
+    }
+    const Status status = source_.Report(generation_, state_);
+    if (std::exchange(last_error_, status.message()) != status.message() && !status.ok()) {
+      PrintEvent("warning: cannot tell the cluster how far the archive reaches: " + last_error_,
+                 {{"event", "report_failed"}, {"error", last_error_}});
+    }
+    sent_ = status.ok() ? std::optional(state_) : std::nullopt;
+    sent_ns_ = clock_->MonotonicNs();
+  }
+  // Reports the error that has stopped the archiver.
+  void SendFailure(const Status& error) {
+    state_.fault = FaultLine("cannot archive into " + location_, error.message());
+    // Only an unreachable bucket says nothing about the files that are already stored.
+    if (error.code() != StatusCode::kNetwork) state_.restorable = false;
+    Send();
+  }
+
+  // Returns a fault in the form that the cluster accepts.
+  static std::string FaultLine(const std::string& what, std::string_view why) {
+    constexpr size_t kBytesMax = 1000;
+    std::string line = (what + ": " + std::string(why)).substr(0, kBytesMax);
+    std::ranges::replace_if(line, [](unsigned char c) { return c < ' '; }, ' ');
+    return line;
+  }
 
  private:
-  struct Link {
-    std::unique_ptr<Client> client;
-    uint64_t sent_index = 0;
-    int64_t sent_ns = 0;
-  };
-
-  void Run() KIWI_EXCLUDES(mu_);
-  void Send(const Address& node, const Mark& mark);
-
-  const client::ConnectOptions connect_;
+  const std::string location_;
+  ArchiveSource& source_;
   Clock* const clock_;
-  std::map<std::string, Link> links_;  // Keyed by address. Used only by the sender thread.
-
-  Mutex mu_;
-  Mark mark_ KIWI_GUARDED_BY(mu_);  // `nodes` is empty if no mark is pending.
-  runtime::Service thread_{
-      "kiwi-mark"};  // Declared last, because the thread uses the other fields.
-};
-
-constexpr int64_t kMarkTimeoutMs = 2000;
-// An unchanged mark is resent at this interval, because a member forgets the mark when it restarts.
-constexpr int64_t kMarkRepeatNs = 10'000'000'000;
-// A node reports the archiver as silent once a mark is this much later than the next poll.
-constexpr int64_t kMarkPatienceMs = 30'000;
-
-Status ArchiveMarker::Start() {
-  return thread_.StartLoop([this] { Run(); });
-}
-
-void ArchiveMarker::Set(Mark mark) {
-  MutexLock lock(mu_);
-  mark_ = std::move(mark);
-  thread_.Wake();
-}
-
-void ArchiveMarker::Run() {
-  for (bool running = true; running;) {
-    running = thread_.Sleep(runtime::Service::kNever);
-    Mark mark;
-    {
-      MutexLock lock(mu_);
-      mark = std::exchange(mark_, {});
-    }
-    if (mark.nodes.empty()) continue;
-    for (const Address& node : mark.nodes) Send(node, mark);
-    std::erase_if(links_, [&mark](const auto& link) {
-      return std::ranges::find(mark.nodes, link.first, &Address::ToString) == mark.nodes.end();
-    });
-  }
-}
-
-// Sends the mark to one member. Failures are ignored here; they show up as a growing archive lag on
-// that member.
-void ArchiveMarker::Send(const Address& node, const Mark& mark) {
-  Link& link = links_[node.ToString()];
-  const int64_t now_ns = clock_->MonotonicNs();
-  if (link.sent_index == mark.index && now_ns - link.sent_ns < kMarkRepeatNs) return;
-  if (link.client == nullptr) {
-    Result<std::unique_ptr<Client>> client = Client::Connect(node, connect_, kMarkTimeoutMs);
-    if (!client.ok()) return;
-    link.client = *std::move(client);
-  }
-  const Result<Value> reply =
-      link.client->Command({"RAFT.ARCHIVE", "MARK", std::to_string(mark.generation),
-                            std::to_string(mark.index), std::to_string(mark.next_ms)});
-  if (!reply.ok()) link.client.reset();
-  if (!reply.ok() || reply->error) return;
-  link.sent_index = mark.index;
-  link.sent_ns = now_ns;
-}
-
-struct FetchedBackup {
-  backup::Backup backup;
-  Address node;
+  uint64_t generation_ = 0;  // 0 before Resume.
+  backup::ArchiveState state_;
+  std::optional<backup::ArchiveState> sent_;
+  int64_t sent_ns_ = 0;
+  std::string last_error_;
 };
 
 // Fetches a backup from the leader into `path`. Returns `backup` with its index and term filled in.
-Result<FetchedBackup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
-                                         const std::string& path, backup::Backup backup,
-                                         Clock* clock) {
+Result<backup::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
+                                          const std::string& path, backup::Backup backup,
+                                          Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> leader,
                         ClusterClient(options.cluster, clock).ConnectToLeader());
   KIWI_ASSIGN_OR_RETURN(const Value status, leader->Command({"RAFT.STATUS"}));
@@ -275,10 +260,10 @@ Result<FetchedBackup> FetchLeadersBackup(const ArchiverOptions& options, uint64_
     return Status(StatusCode::kUnavailable, "the leader belongs to another generation");
   }
   KIWI_ASSIGN_OR_RETURN(const BackupSummary summary,
-                        FetchBackup(leader.get(), options.cluster, path, options.keys));
+                        FetchBackup(leader.get(), options.cluster, path, RereadKeys(options.keys)));
   backup.index = summary.index;
   backup.term = summary.term;
-  return FetchedBackup{std::move(backup), summary.node};
+  return backup;
 }
 
 // Returns the earliest time to which the archive must remain restorable. Walks back through the
@@ -299,30 +284,43 @@ int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const Archiv
   return since_ms;
 }
 
+// The drills of one shard. They outlive an Archiver, whose end must not wait for one.
+struct Drills {
+  std::future<DrillResult> running;
+  int64_t backup_unix_ms = 0;  // The backup that the last drill has loaded, or 0 before the first.
+  // The most memory that the data have taken in a node since the last backup began.
+  uint64_t data_bytes = 0;
+};
+
 // Archives one shard. It keeps fetching entries during a backup, so that a long backup does not
 // cause a gap.
 class Archiver {
  public:
+  // The arguments must outlive the archiver.
   Archiver(const ArchiverOptions& options, ArchivedShard* shard, backup::Writer* writer,
-           Clock* clock)
+           ArchiveSource* source, ArchiveReporter* reporter, Drills* drills, Clock* clock)
       : options_(options),
         shard_(*shard),
         writer_(*writer),
         manifest_(writer->manifest()),
-        clock_(clock),
-        source_(shard, clock),
-        marker_(options.cluster.connect, clock) {}
+        source_(*source),
+        reporter_(*reporter),
+        state_(reporter->state()),
+        drills_(*drills),
+        clock_(clock) {}
 
   Status Run() {
-    KIWI_RETURN_IF_ERROR(marker_.Start());
+    source_.Disconnect();  // OnConnected must see the cluster before the first fetch.
     while (!shard_.stopped()) {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
-      if (source_.connected() && BackupDue()) BeginBackup();
+      if (source_.connected() && !stamp_.empty()) KIWI_RETURN_IF_ERROR(Maintain());
       // Do not finish until stamp_ has arrived from the leader. Without it, BackupDue cannot tell
       // whether a backup is needed.
       if (options_.once && source_.connected() && !stamp_.empty() &&
-          manifest_.last_index >= once_goal_ && !backup_.valid()) {
+          manifest_.last_index >= Goal() && !backup_.valid()) {
+        // This lets the leader see that the archive lacks nothing but the last report.
+        (void)source_.Fetch(manifest_.generation, manifest_.last_index, Goal());
         const Json position = {{"shard", shard_.id()}, {"index", manifest_.last_index}};
         Print(
             fmt::format("{}archived index={}\n", Label(), manifest_.last_index),
@@ -344,6 +342,13 @@ class Archiver {
     PrintEvent(Label() + line, fields);
   }
 
+  // Returns the index up to which even the archiver's own reports must be stored. A restore that
+  // falls back to an older backup has to replay as far as the newest one.
+  uint64_t Goal() const {
+    return std::max(connected_index_,
+                    manifest_.backups.empty() ? 0 : manifest_.backups.back().index);
+  }
+
   // Fetches the next frame of log entries and appends it to the archive. Returns true if more
   // committed entries remain.
   Result<bool> Poll() {
@@ -356,15 +361,17 @@ class Archiver {
         return follows.code() == StatusCode::kBusy ? RetryOrFail(follows) : follows;
       }
     }
-    const Result<Value> reply = source_.Fetch(manifest_.generation, manifest_.last_index);
+    const Result<Value> reply = source_.Fetch(manifest_.generation, manifest_.last_index, Goal());
     // A recovery may have begun a new generation, which OnConnected follows.
     if (was_connected && reply.status().code() == StatusCode::kMismatch) return Poll();
     if (!reply.ok()) return RetryOrFail(reply.status());
     if ((*reply)["sharded"].number() != 0) shard_.SetSharded();
     last_error_.clear();
     refused_since_ns_.reset();
+    reporter_.Resume(manifest_, *reply);
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
     if ((*reply)["leads"].number() != 0) stamp_ = (*reply)["stamp"].text;
+    drills_.data_bytes = std::max(drills_.data_bytes, UnsignedField(*reply, "data_bytes"));
 
     const uint64_t before = manifest_.last_index;
     const uint64_t committed = UnsignedField(*reply, "commit_index");
@@ -382,19 +389,20 @@ class Archiver {
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));
-    marker_.Set({.nodes = source_.cluster().nodes,
-                 .generation = manifest_.generation,
-                 .index = manifest_.last_index,
-                 .next_ms = options_.once ? 0 : options_.poll_ms + kMarkPatienceMs});
+    if ((*reply)["complete"].number() != 0) {
+      state_.complete_index = committed;
+      state_.complete_unix_ms = (*reply)["unix_ms"].number();
+    }
     return before < manifest_.last_index && manifest_.last_index < committed;
   }
 
   Status OnConnected(const Value& status) {
-    once_goal_ = UnsignedField(status, "last_index");
+    connected_index_ = UnsignedField(status, "last_index");
     const raft::Membership group = {.cluster_id = UnsignedField(status, "cluster_id"),
                                     .shard = static_cast<uint32_t>(status["shard"].number()),
                                     .generation = UnsignedField(status, "generation_id")};
     if (group.generation != manifest_.generation) {
+      drills_.running = {};  // Waits for it. Its verdict would concern the old generation.
       if (backup_.valid()) backup_.wait();
       KIWI_RETURN_IF_ERROR(FinishBackup());
       KIWI_RETURN_IF_ERROR(writer_.Follow(group));
@@ -431,9 +439,96 @@ class Archiver {
     return false;
   }
 
+  // Runs the checks and backups that are due, and reports the outcome to the cluster.
+  Status Maintain() {
+    // A node raises a condition once the archive is this much older than the next poll.
+    constexpr int64_t kPatienceMs = 30'000;
+    KIWI_RETURN_IF_ERROR(CheckFiles());
+    FinishDrill();
+    // Without drills, a newer backup is all the remedy that there is.
+    if (options_.drill_every_s == 0 && Restorable()) state_.drill_fault.clear();
+    if (BackupDue()) BeginBackup();
+    if (DrillDue()) BeginDrill();
+    state_.index = manifest_.last_index;
+    state_.backup_unix_ms = 0;
+    for (const backup::Backup& backup : manifest_.backups) {
+      if (backup.unix_ms != state_.damaged_backup_unix_ms) state_.backup_unix_ms = backup.unix_ms;
+    }
+    state_.patience_ms = options_.once ? 0 : options_.poll_ms + kPatienceMs;
+    state_.restorable = Restorable();
+    state_.fault = backup_fault_.empty() ? loss_ : backup_fault_;
+    reporter_.Send();
+    return {};
+  }
+
+  bool Restorable() const {
+    return manifest_.Restorable() &&
+           manifest_.backups.back().unix_ms != state_.damaged_backup_unix_ms;
+  }
+
+  // Makes a new backup due, whose later entries go into a new file.
+  void Distrust(int64_t backup_unix_ms) {
+    state_.damaged_backup_unix_ms = backup_unix_ms;
+    writer_.EndLogFile();
+  }
+
+  Status CheckFiles() {
+    constexpr int64_t kPollsPerCheck = 60;
+    if (clock_->MonotonicNs() < check_ns_) return {};
+    check_ns_ = clock_->MonotonicNs() +
+                std::min<int64_t>(options_.poll_ms, 1000) * kPollsPerCheck * 1'000'000;
+    KIWI_ASSIGN_OR_RETURN(const backup::Writer::Loss loss, writer_.FindLoss());
+    if (loss.hits_newest) Distrust(manifest_.backups.back().unix_ms);
+    std::string fault;
+    if (!loss.description.empty())
+      fault = ArchiveReporter::FaultLine("some moments cannot be restored", loss.description);
+    if (std::exchange(loss_, fault) != fault && !fault.empty())
+      Announce("warning: " + fault, {{"event", "file_lost"}, {"error", loss.description}});
+    return {};
+  }
+
+  bool DrillDue() const {
+    constexpr int64_t kRetrySMax = 3600;
+    if (options_.once || options_.drill_every_s == 0 || drills_.running.valid() ||
+        backup_.valid() || !Restorable())
+      return false;
+    if (drills_.backup_unix_ms == 0 && !state_.drill_fault.empty()) return true;
+    const bool passed = state_.verified_unix_ms == state_.drill_unix_ms;
+    return std::abs(clock_->WallMs() - state_.drill_unix_ms) / 1000 >=
+           (passed ? options_.drill_every_s : std::min(options_.drill_every_s, kRetrySMax));
+  }
+
+  // The cluster records the beginning, so a drill that kills the archiver is not repeated at once.
+  void BeginDrill() {
+    state_.drill_unix_ms = clock_->WallMs();
+    drills_.backup_unix_ms = manifest_.backups.back().unix_ms;
+    drills_.running = std::async(std::launch::async, RunDrill, state_.location, options_.keys,
+                                 drills_.data_bytes, clock_);
+  }
+
+  void FinishDrill() {
+    if (!IsReady(drills_.running)) return;
+    const DrillResult result = drills_.running.get();
+    switch (result.verdict) {
+      case DrillResult::Verdict::kPassed:
+        state_.verified_unix_ms = state_.drill_unix_ms;
+        state_.drill_fault.clear();
+        return Announce("the restore drill has passed", {{"event", "drill"}});
+      case DrillResult::Verdict::kFailed:
+        Distrust(drills_.backup_unix_ms);
+        state_.drill_fault =
+            ArchiveReporter::FaultLine("the restore drill has failed", result.reason);
+        return Announce("warning: " + state_.drill_fault,
+                        {{"event", "drill_failed"}, {"error", result.reason}});
+      case DrillResult::Verdict::kSkipped:
+        return Announce("warning: cannot run a restore drill: " + result.reason,
+                        {{"event", "drill_skipped"}, {"error", result.reason}});
+    }
+  }
+
   bool BackupDue() {
-    if (backup_.valid() || stamp_.empty() || clock_->MonotonicNs() < retry_ns_) return false;
-    if (!manifest_.Restorable()) return true;
+    if (backup_.valid() || clock_->MonotonicNs() < retry_ns_) return false;
+    if (!Restorable()) return true;
     if (options_.once && took_backup_) return false;
     // The stamp changes after an upgrade or a key rotation. In that case take a new backup, so that
     // a restore needs neither the old build nor the old encryption key.
@@ -445,6 +540,7 @@ class Archiver {
   void BeginBackup() {
     ArchiverOptions options = options_;
     options.cluster = source_.cluster();
+    drills_.data_bytes = 0;
     const int64_t unix_ms = clock_->WallMs();
     backup_ = std::async(std::launch::async, FetchLeadersBackup, std::move(options),
                          manifest_.generation, writer_.NewBackupPath(unix_ms),
@@ -452,24 +548,26 @@ class Archiver {
   }
 
   Status FinishBackup() {
-    if (!backup_.valid() || backup_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)
-      return {};
-    const Result<FetchedBackup> fetched = backup_.get();
+    if (!IsReady(backup_)) return {};
+    const Result<backup::Backup> fetched = backup_.get();
     if (!fetched.ok()) {
       if (options_.once) return fetched.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
       retry_ns_ = clock_->MonotonicNs() + backup_pause_ms_ * 1'000'000;
+      backup_fault_ =
+          ArchiveReporter::FaultLine("cannot take a backup", fetched.status().message());
       Announce(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
                            backup_pause_ms_ / 1000, fetched.status().message()),
                {{"event", "backup_failed"}, {"error", fetched.status().message()}});
       return {};
     }
-    const backup::Backup& backup = fetched->backup;
+    const backup::Backup& backup = *fetched;
+    backup_fault_.clear();
     backup_pause_ms_ = 0;
     took_backup_ = true;
     KIWI_RETURN_IF_ERROR(writer_.AddBackup(backup));
-    ReportStored(fetched->node, options_.cluster);
-    KIWI_RETURN_IF_ERROR(Expire());
+    if (!drills_.running.valid())
+      KIWI_RETURN_IF_ERROR(Expire());  // A drill may need the old files.
     Announce(fmt::format("stored a backup index={} {}", backup.index, backup.stamp),
              {{"event", "backup"}, {"index", backup.index}, {"stamp", backup.stamp}});
     return {};
@@ -483,26 +581,35 @@ class Archiver {
   ArchivedShard& shard_;
   backup::Writer& writer_;
   const backup::Manifest& manifest_;
+  ArchiveSource& source_;
+  ArchiveReporter& reporter_;
+  backup::ArchiveState& state_;  // The next report.
+  Drills& drills_;
   Clock* const clock_;
-  ArchiveSource source_;
-  ArchiveMarker marker_;
 
-  bool accepted_ = false;   // The cluster has answered a fetch for this archive.
-  uint64_t once_goal_ = 0;  // The leader's last index at connection time; the target for `once`.
-  std::string stamp_;       // Identifies the leader's build, feature level and encryption key.
+  bool accepted_ = false;         // The cluster has answered a fetch for this archive.
+  uint64_t connected_index_ = 0;  // The leader's last index at connection time.
+  std::string stamp_;  // Identifies the leader's build, feature level and encryption key.
   std::string last_error_;
   std::optional<int64_t> refused_since_ns_;
 
-  std::future<Result<FetchedBackup>> backup_;
+  std::future<Result<backup::Backup>> backup_;
   bool took_backup_ = false;
   int64_t backup_pause_ms_ = 0;
   int64_t retry_ns_ = 0;
+  std::string backup_fault_;
+
+  int64_t check_ns_ = 0;  // When CheckFiles is due.
+  std::string loss_;      // The fault that it has found last.
 };
 
 // A writer is useless after an error, so this opens another one when a bucket has failed.
 Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const std::string& dir,
                     Clock* clock) {
   constexpr int64_t kReopenMs = 1000;
+  ArchiveSource source(shard, clock);
+  ArchiveReporter reporter(backup::AbsoluteLocation(dir), &source, clock);
+  Drills drills;
   std::string last_error;
   for (bool has_worked = shard->added(); !shard->stopped(); shard->Sleep(kReopenMs)) {
     const Result<std::unique_ptr<backup::Writer>> writer = backup::Writer::Open(dir);
@@ -510,8 +617,10 @@ Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const 
     if (writer.ok()) last_error.clear();
     // The destructor waits for a running backup, which must not delay the warning.
     std::optional<Archiver> archiver;
-    if (writer.ok()) archiver.emplace(options, shard, writer->get(), clock);
+    if (writer.ok())
+      archiver.emplace(options, shard, writer->get(), &source, &reporter, &drills, clock);
     Status status = archiver ? archiver->Run() : writer.status();
+    if (!status.ok()) reporter.SendFailure(status);
     if (status.code() != StatusCode::kNetwork || options.once || !has_worked) return status;
     if (std::exchange(last_error, status.message()) == status.message()) continue;
     PrintEvent(fmt::format("warning: cannot write to {}, trying again: {}", dir, last_error),
@@ -557,10 +666,7 @@ class ClusterArchiver {
     int64_t restart_ns = 0;      // When the next thread starts, if `result` has been consumed.
     std::future<Status> result;  // Declared last, because the thread uses `shard`.
 
-    bool running() const {
-      return result.valid() &&
-             result.wait_for(std::chrono::seconds(0)) != std::future_status::ready;
-    }
+    bool running() const { return result.valid() && !IsReady(result); }
     Status Finish() {
       const Status status = result.get();
       return shard->sharded() ? status.WithContext(shards::ShardName(shard->id())) : status;

@@ -14,13 +14,14 @@ namespace kiwi::ctl {
 struct ArchiverOptions {
   ClusterClientOptions cluster;
   std::string dir;
-  // The encryption keys, used only to verify that encrypted backups can be loaded.
+  // The encryption keys, used only to verify that encrypted data can be restored.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
   int64_t poll_ms = 1000;
   int64_t backup_every_s = 86'400;
   int64_t retain_s = 7 * 86'400;
-  bool local = false;  // Archive only the shard of `cluster.nodes`.
-  bool once = false;   // Catch up, take a backup if one is due, and return.
+  int64_t drill_every_s = 86'400;  // 0: never. A single run does not drill either.
+  bool local = false;              // Archive only the shard of `cluster.nodes`.
+  bool once = false;               // Catch up, take a backup if one is due, and return.
 };
 
 // Runs the archiver and prints its progress. Unless `once` is set, it retries after any node or

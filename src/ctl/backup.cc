@@ -116,15 +116,18 @@ Result<BackupSummary> FetchFromAny(ClusterClient* cluster, const std::string& pa
   return StoreBackup(std::move(reply), client.get(), file, keys, check);
 }
 
-}  // namespace
-
-void ReportStored(const Address& node, const ClusterClientOptions& cluster) {
+// Lets the cluster of `node` record a backup that is durable at `location`.
+void ReportStored(const Address& node, const std::string& location,
+                  const ClusterClientOptions& cluster) {
   constexpr int64_t kReportMs = 5000;
   const Result<Value> reply =
-      AskNode(node, cluster.connect, kReportMs, {"RAFT.FETCH_BACKUP", "STORED"});
+      AskNode(node, cluster.connect, kReportMs,
+              {"RAFT.FETCH_BACKUP", "STORED", backup::AbsoluteLocation(location)});
   if (reply.ok() && !reply->error) return;
-  PrintWarning("the backup is stored, but " + node.ToString() + " could not be told so");
+  PrintWarning("the backup is stored, but " + node.ToString() + " could not record that");
 }
+
+}  // namespace
 
 Result<BackupSummary> FetchBackup(Client* leader, const ClusterClientOptions& cluster,
                                   const std::string& path, const BackupKeys& keys) {
@@ -343,9 +346,9 @@ class FolderFetcher {
     return {StatusCode::kUnavailable, "some slots are in no shard's backup; see kiwi-ctl status"};
   }
 
-  // Tells the shards, and prints a line for each. Call it once the backup is in its place.
-  void Finish() const {
-    for (const auto& [id, backup] : backups_) ReportStored(backup.node, options_);
+  // Tells the shards, and prints a line for each. Call it once the backup is at `location`.
+  void Finish(const std::string& location) const {
+    for (const auto& [id, backup] : backups_) ReportStored(backup.node, location, options_);
     Print(lines_, {{"shards", shards_}});
   }
 
@@ -477,7 +480,7 @@ Status FetchFolderToBucket(const ClusterClientOptions& options, const std::strin
   KIWI_RETURN_IF_ERROR(fetcher.Run().WithContext("no backup was made"));
   KIWI_RETURN_IF_ERROR(
       UploadBackupFolder(scratch->path(), url).WithContext("cannot upload the backup"));
-  fetcher.Finish();
+  fetcher.Finish(url);
   return {};
 }
 
@@ -509,7 +512,7 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
   Status status = fetcher.Run();
   if (status.ok()) status = storage::Move(partial, whole);
   if (status.ok()) {
-    fetcher.Finish();
+    fetcher.Finish(path);
     return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
   }
   (void)storage::RemoveAll(partial);
@@ -546,7 +549,8 @@ Status Backup(const ClusterClientOptions& cluster, const BackupOptions& options,
     return FetchFromAny(&client, path, options.stale, options.keys, check);
   };
   KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, SaveTo(options.path, fetch));
-  ReportStored(summary.node, cluster);
+  // A stale backup may lack writes, and its cluster may be unable to record anything.
+  if (!options.stale) ReportStored(summary.node, options.path, cluster);
   Print(Table({{"path", options.path},
                {"index", std::to_string(summary.index)},
                {"term", std::to_string(summary.term)},

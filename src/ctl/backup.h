@@ -35,10 +35,6 @@ struct BackupSummary {
   Address node;  // The node that has served it.
 };
 
-// Tells a node that the backup which it has served is durable in its place, so that its metrics
-// and its page count it. A failure is only a warning.
-void ReportStored(const Address& node, const ClusterClientOptions& cluster);
-
 // Fetches and verifies a backup of `cluster` over a connection to its leader. The backup includes
 // all acknowledged writes.
 Result<BackupSummary> FetchBackup(Client* leader, const ClusterClientOptions& cluster,

@@ -45,6 +45,7 @@
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
+#include "ctl/top.h"
 #include "ctl/url.h"
 #include "server/tables.h"
 #include "storage/fs/filesystem.h"
@@ -680,6 +681,10 @@ class CommandLine {
                      "Wait until every member serves and has applied the log");
     status->add_flag("--local", only_own_shard_, "Report only on the shard of --node");
 
+    Add(&app_, "top", "Show which keys, commands and clients take the cluster's memory and time",
+        [this] { return ExitCode(ShowTop(connection_, &SystemClock())); })
+        ->footer("On a terminal, it runs until Ctrl-C. Otherwise it prints one complete report.");
+
     CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
                                 [this] { return ExitCode(ShowTrace(connection_, trace_id_)); });
     trace->add_option("id", trace_id_, "The id that a client set with CLIENT TRACE")->required();
@@ -974,6 +979,9 @@ class CommandLine {
         ->excludes(dir);
     restore->add_flag("--keep-existing", restore_.keep_existing, "Only create missing keys")
         ->needs("--match");
+    add("--to-prefix", restore_.to_prefix, "PREFIX", "Put this before the name of each key")
+        ->needs("--match");
+    add("--to-db", restore_.to_db, "N", "Restore all keys into this database")->needs("--match");
     add("--until-index", restore_.until_index, "INDEX[:RECORD]", "Stop before this command");
     add("--until-time", restore_.until_time, "TIME",
         "Stop before a time like 2026-03-01T12:00:00Z");
@@ -1006,17 +1014,20 @@ class CommandLine {
             });
     command->add_option("dir", archiver_.dir, "A local directory, or s3://BUCKET/PREFIX")
         ->required();
-    const auto add_duration = [command](const char* name, int64_t* seconds, const char* help) {
+    const auto add_duration = [command](const char* name, int64_t* seconds, const char* help,
+                                        int64_t min = 1) {
       const std::map<std::string, int64_t> units = {
           {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86'400}};
       command->add_option(name, *seconds, help)
           ->option_text("DURATION")
           ->transform(CLI::AsNumberWithUnit(units, CLI::AsNumberWithUnit::UNIT_REQUIRED))
-          ->check(CLI::Range(int64_t{1}, int64_t{36'500} * 86'400));
+          ->check(CLI::Range(min, int64_t{36'500} * 86'400));
     };
     add_duration("--backup-every", &archiver_.backup_every_s,
                  "Take a backup this often (default 24h)");
     add_duration("--retain", &archiver_.retain_s, "How far back a restore can reach (default 7d)");
+    add_duration("--drill-every", &archiver_.drill_every_s,
+                 "Restore the archive in memory this often (default 24h; 0s: never)", /*min=*/0);
     command
         ->add_option("--poll-ms", archiver_.poll_ms, "Fetch new entries this often (default 1000)")
         ->option_text("MS")

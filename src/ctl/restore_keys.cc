@@ -13,6 +13,7 @@
 #include <optional>
 #include <span>
 #include <string_view>
+#include <unordered_set>
 #include <utility>
 
 #include "backup/cluster_archive.h"
@@ -20,6 +21,7 @@
 #include "backup/target.h"
 #include "base/glob.h"
 #include "base/hash.h"
+#include "base/split_args.h"
 #include "commands/core/feature_level.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "ctl/import/key_state.h"
@@ -81,9 +83,14 @@ class KeyRestorer {
  private:
   struct Step {
     const keyspace::Object* object = nullptr;  // Owned by the image.
-    uint64_t db = 0;
+    uint64_t db = 0;                           // In the image.
     bool overwrites = false;
   };
+
+  uint64_t TargetDb(uint64_t db) const { return options_.to_db ? *options_.to_db : db; }
+  std::string TargetKey(const keyspace::Object& object) const {
+    return options_.to_prefix + std::string(object.key());
+  }
 
   Status Connect() {
     KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
@@ -153,7 +160,13 @@ class KeyRestorer {
         return true;
       });
     });
-    if (!objects.empty()) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(index));
+    if (!objects.empty()) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(TargetDb(index)));
+    for (const keyspace::Object* const object : objects) {
+      if (!options_.to_db || merged_names_.insert(object->key()).second) continue;
+      return {StatusCode::kInvalidArgument,
+              fmt::format("several databases hold {}, so use --to-prefix instead of --to-db",
+                          QuoteArg(object->key()))};
+    }
     for (std::span<const keyspace::Object* const> rest = objects; !rest.empty();) {
       size_t count = 0;
       for (size_t bytes = 0;
@@ -169,9 +182,9 @@ class KeyRestorer {
   Status PlanBatch(const keyspace::Db& db, uint64_t index,
                    std::span<const keyspace::Object* const> objects) {
     std::vector<std::string> keys;
-    for (const keyspace::Object* const object : objects) keys.emplace_back(object->key());
+    for (const keyspace::Object* const object : objects) keys.push_back(TargetKey(*object));
     KIWI_ASSIGN_OR_RETURN(const std::vector<KeyState> present,
-                          ReadKeyStates(&pipeline_, index, keys));
+                          ReadKeyStates(&pipeline_, TargetDb(index), keys));
     for (size_t i = 0; i < objects.size(); ++i) {
       const bool exists = !present[i].payload.empty() || !present[i].unreadable.empty();
       if (exists && (options_.keep_existing ||
@@ -181,7 +194,7 @@ class KeyRestorer {
       }
       steps_.push_back({.object = objects[i], .db = index, .overwrites = exists});
       if (exists && ++overwritten_ <= kNamedKeysMax)
-        examples_ += "\n  " + ctl::KeyName(index, keys[i]);
+        examples_ += "\n  " + ctl::KeyName(TargetDb(index), keys[i]);
     }
     return {};
   }
@@ -198,6 +211,12 @@ class KeyRestorer {
            {"overwrite", overwritten_},
            {"unchanged", kept_},
            {"expired", expired_}});
+    if (!options_.to_prefix.empty())
+      Print(fmt::format("their names get the prefix {}\n", options_.to_prefix),
+            {{"to_prefix", options_.to_prefix}});
+    if (options_.to_db)
+      Print(fmt::format("they go into database {}\n", *options_.to_db),
+            {{"to_db", *options_.to_db}});
     if (expired_ != 0) PrintWarning("to restore the keys that have expired since, add --keep-ttl");
     if (overwritten_ == 0) return {};
     return Confirm(
@@ -209,10 +228,10 @@ class KeyRestorer {
 
   Status Send(const backup::Image& image) {
     for (const Step& step : steps_) {
-      const std::string_view key = step.object->key();
+      const std::string key = TargetKey(*step.object);
       const KeyState state = StateOf(image.db(static_cast<int>(step.db)), *step.object);
       if (state.payload.size() > value_bytes_max_) {
-        NoteFailure(ctl::KeyName(step.db, key),
+        NoteFailure(ctl::KeyName(TargetDb(step.db), key),
                     fmt::format("its {} exceed proto-max-bulk-len; raise that limit, or use "
                                 "kiwi-ctl recover --from",
                                 DescribeSize(static_cast<int64_t>(state.payload.size()))));
@@ -221,7 +240,7 @@ class KeyRestorer {
       const std::string expiry = std::to_string(state.expires_at_ms);
       std::vector<std::string_view> command = {"RESTORE", key, expiry, state.payload, "ABSTTL"};
       if (step.overwrites) command.emplace_back("REPLACE");
-      KIWI_RETURN_IF_ERROR(pipeline_.Send(RequestOf(step.db, key, command)));
+      KIWI_RETURN_IF_ERROR(pipeline_.Send(RequestOf(TargetDb(step.db), key, command)));
     }
     return pipeline_.Flush();
   }
@@ -255,6 +274,7 @@ class KeyRestorer {
 
   // The plan.
   std::vector<Step> steps_;
+  std::unordered_set<std::string_view> merged_names_;  // Only with `to_db`.
   uint64_t matched_ = 0;
   uint64_t expired_ = 0;
   uint64_t kept_ = 0;

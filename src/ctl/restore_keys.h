@@ -2,6 +2,8 @@
 // a running cluster (docs/guides/restore.md). It changes no other key.
 #pragma once
 
+#include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -17,6 +19,8 @@ struct RestoreKeysOptions {
   std::vector<std::string> patterns;  // As for SCAN MATCH. A key must match one of them.
   std::string until_index;            // See backup::ParseTarget.
   std::string until_time;
+  std::string to_prefix;          // Goes before the name of each restored key.
+  std::optional<uint32_t> to_db;  // Unset: each key returns to its own database.
   bool keep_ttl = false;
   bool keep_existing = false;  // Only creates keys.
   bool yes = false;            // Overwrites keys without asking.

@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "backup/target.h"
 #include "base/log.h"
 #include "base/runtime/runtime.h"
 #include "base/trace.h"
@@ -166,6 +167,27 @@ void CheckLeaderKnown(GroupStatus* group) {
   group->findings.push_back(Outage("no-leader", "no leader is known", "run kiwi-ctl status again"));
 }
 
+// Returns a line for the last backup and one for the archive, if they exist, each after `label`.
+std::string DescribeBackups(const std::string& label, const Value& status) {
+  const auto when = [&status](std::string_view field) {
+    return backup::FormatUtc(status[field].number());
+  };
+  std::string text;
+  if (status["backup_unix_ms"].number() != 0) {
+    text += fmt::format("{}last backup: {}, in {}\n", label, when("backup_unix_ms"),
+                        status["backup_location"].text);
+  }
+  if (status["archive_location"].text.empty()) return text;
+  return text + fmt::format("{}archive: {} restores {}; {}\n", label,
+                            status["archive_location"].text,
+                            status["archive_restores_until_unix_ms"].number() == 0
+                                ? "no moment for certain"
+                                : "all writes until " + when("archive_restores_until_unix_ms"),
+                            status["archive_verified_unix_ms"].number() == 0
+                                ? "never verified"
+                                : "verified " + when("archive_verified_unix_ms"));
+}
+
 std::string DescribeGroup(const GroupStatus& group) {
   const Value& status = group.status;
   const std::string leader = status["leader_id"].text;
@@ -184,7 +206,7 @@ std::string DescribeGroup(const GroupStatus& group) {
   }
   text += Table(rows);
   for (const Value& snapshot : status["snapshots"].items) text += DescribeSnapshot(snapshot) + "\n";
-  return text;
+  return text + DescribeBackups("", status);
 }
 
 }  // namespace
@@ -385,6 +407,7 @@ std::string Overview::Activities() const {
     }
     for (const Value& snapshot : reports_[i].group.status["snapshots"].items)
       text += fmt::format("{}: {}\n", label, DescribeSnapshot(snapshot));
+    text += DescribeBackups(label + ": ", reports_[i].group.status);
   }
   if (!health_error_.empty()) text += "no health scores: " + health_error_ + "\n";
   return text;

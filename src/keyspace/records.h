@@ -3,10 +3,13 @@
 // only through the log and are saved in checkpoints, so all nodes have the same records at each log
 // index.
 //
-// Only the applier changes records, and it holds all stripes exclusively meanwhile (a command asks
-// for that with kAllStripes). So it may read them without a stripe; other threads hold any one.
+// Only the applier changes records, and each access is thread-safe. The applier also holds all
+// stripes while it changes a record that commands depend on (kAllStripes), so such a record is
+// stable for a thread that holds any one. A record that changes often must do without that, because
+// one slow reader would stall the applier, and the applier all other readers.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -16,11 +19,12 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/mutex.h"
 #include "base/status.h"
 
 namespace kiwi::keyspace {
 
-// Called on the thread that changes a record, with all stripe locks held. The callbacks must be
+// Called on the thread that changes a record, with its stripe locks held. The callbacks must be
 // quick, and must not take a stripe lock.
 class RecordListener {
  public:
@@ -44,7 +48,7 @@ class Records {
                FunctionRef<void(std::string_view name, const Text& text)> visit) const;
 
   // Returns a number that changes whenever a record does. It differs between nodes.
-  uint64_t version() const { return version_; }
+  uint64_t version() const { return version_.load(std::memory_order_relaxed); }
 
   void Set(std::string_view name, std::string text);
   bool Remove(std::string_view name);  // Returns false if there is no such record.
@@ -53,14 +57,20 @@ class Records {
   void AddListener(RecordListener* listener) { listeners_.push_back(listener); }
 
   // --- checkpoints ---
-  Frozen Freeze() const { return {records_.begin(), records_.end()}; }
+  Frozen Freeze(std::string_view prefix = {}) const KIWI_EXCLUDES(mu_);
   static std::string Encode(const Frozen& records);
   Status Load(std::string_view encoded);
   void TakeFrom(Records& loaded);
 
  private:
-  std::map<std::string, Text, std::less<>> records_;
-  uint64_t version_ = 1;
+  using Map = std::map<std::string, Text, std::less<>>;
+
+  Map Take() KIWI_EXCLUDES(mu_);
+  void Replace(Map records) KIWI_EXCLUDES(mu_);
+
+  mutable Mutex mu_;  // Never held during a callback.
+  Map records_ KIWI_GUARDED_BY(mu_);
+  std::atomic<uint64_t> version_ = 1;
   std::vector<RecordListener*> listeners_;
 };
 

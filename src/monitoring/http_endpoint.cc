@@ -51,6 +51,14 @@ std::optional<std::string_view> AfterScheme(std::string_view header, std::string
   return header;
 }
 
+// Decodes the user and the password of Basic credentials.
+std::optional<std::pair<std::string, std::string>> DecodeLogin(std::string_view encoded) {
+  const std::string pair = DecodeBase64(encoded).value_or("");
+  const size_t colon = pair.find(':');
+  if (colon == std::string::npos) return std::nullopt;
+  return std::pair(pair.substr(0, colon), pair.substr(colon + 1));
+}
+
 }  // namespace
 
 bool Authorized(const Credentials& credentials, std::string_view header) {
@@ -60,13 +68,12 @@ bool Authorized(const Credentials& credentials, std::string_view header) {
     for (const std::string& secret : credentials.tokens) right |= SameSecret(*token, secret);
   }
   if (const auto basic = AfterScheme(header, "basic")) {
-    const std::string pair = DecodeBase64(*basic).value_or("");
-    const size_t colon = pair.find(':');
-    if (colon == std::string::npos) return false;
+    const auto login = DecodeLogin(*basic);
+    if (!login) return false;
+    const auto& [user, secret] = *login;
     for (const std::string& password : credentials.passwords)
-      right |= SameSecret(pair, credentials.user + ":" + password);
-    for (const std::string& token : credentials.tokens)
-      right |= SameSecret(std::string_view(pair).substr(colon + 1), token);
+      right |= SameSecret(user + ":" + secret, credentials.user + ":" + password);
+    for (const std::string& token : credentials.tokens) right |= SameSecret(secret, token);
   }
   return right;
 }
@@ -336,8 +343,10 @@ std::optional<HttpAnswer> HttpEndpoint::Impl::AnswerTo(MHD_Connection* connectio
   if (*status == 429) return refuse(429, "too many requests: see metrics.rate-limit");
   if (*status == 401) return refuse(401, "authentication required");
   const bool allowed = method == "GET" || method == "HEAD";
+  HttpRequest request;
   {
     MutexLock lock(mu);
+    request.source = std::ranges::find(clients, connection, &Client::connection)->source;
     ++(allowed && route != routes.end() ? stats.answered : stats.refused);
   }
   if (!allowed) return refuse(405, "only GET and HEAD are allowed");
@@ -346,7 +355,10 @@ std::optional<HttpAnswer> HttpEndpoint::Impl::AnswerTo(MHD_Connection* connectio
     for (const Route& r : routes) paths += " " + r.path;
     return refuse(404, paths);
   }
-  return route->answer();
+  if (const char* const login =
+          MHD_lookup_connection_value(connection, MHD_HEADER_KIND, "Kiwi-Login"))
+    request.login = DecodeLogin(login);
+  return route->answer(request);
 }
 
 MHD_Result HttpEndpoint::Impl::OnRequest(void* self, MHD_Connection* connection, const char* path,
@@ -455,11 +467,11 @@ std::string ContentTypeOf(std::string_view name) {
 
 }  // namespace
 
-std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape) {
+std::vector<HttpEndpoint::Route> StatusPageRoutes(HttpHandler scrape) {
   constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
   std::vector<HttpEndpoint::Route> routes = {{"/page/metrics", std::move(scrape), kBrowsers}};
   for (const PageFile& file : kPageFiles) {
-    const auto answer = [file] {
+    const auto answer = [file](const HttpRequest&) {
       return HttpAnswer{.content_type = ContentTypeOf(file.name),
                         .body = std::string(file.content)};
     };

@@ -13,8 +13,10 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/runtime/runtime.h"
@@ -81,6 +83,13 @@ struct HttpAnswer {
   std::string body;
 };
 
+struct HttpRequest {
+  PeerSource source = 0;
+  // The user and the password in the header Kiwi-Login, which has the form of Basic credentials.
+  std::optional<std::pair<std::string, std::string>> login = {};
+};
+using HttpHandler = std::function<HttpAnswer(const HttpRequest&)>;
+
 // Request counts, by outcome.
 struct HttpStats {
   uint64_t answered = 0;
@@ -110,8 +119,8 @@ class HttpEndpoint {
   };
 
   struct Route {
-    std::string path;                    // "/metrics"
-    std::function<HttpAnswer()> answer;  // Called on the endpoint's thread.
+    std::string path;    // "/metrics"
+    HttpHandler answer;  // Called on the endpoint's thread.
     Audience audience = Audience::kTools;
   };
 
@@ -141,6 +150,6 @@ class HttpEndpoint {
 // Returns the routes for the status page: "/", the static files embedded at build time (the `page`
 // folder and Chart.js), and /page/metrics. The page polls /page/metrics, which is served by
 // `scrape`.
-std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape);
+std::vector<HttpEndpoint::Route> StatusPageRoutes(HttpHandler scrape);
 
 }  // namespace kiwi::monitoring

@@ -6,16 +6,21 @@
 #include <algorithm>
 #include <chrono>
 #include <functional>
+#include <nlohmann/json.hpp>
 #include <string>
 #include <tuple>
 #include <utility>
 #include <vector>
 
+#include "base/memory_usage.h"
+#include "commands/acl/users.h"
+#include "monitoring/top/profiler.h"
 #include "net/connection.h"
 #include "net/handshaker.h"
 #include "net/listener.h"
 #include "net/loop.h"
 #include "raft/node/node.h"
+#include "request/engine.h"
 
 namespace kiwi::monitoring {
 
@@ -153,11 +158,11 @@ size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
 
 // Returns the routes /livez and /readyz, which need no credentials (docs/decisions/069).
 std::vector<HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready) {
-  const auto readiness = [ready = std::move(ready)] {
+  const auto readiness = [ready = std::move(ready)](const HttpRequest&) {
     return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};
   };
   constexpr auto kAnybody = HttpEndpoint::Audience::kAnybody;
-  return {{"/livez", [] { return HttpAnswer{.body = "ok\n"}; }, kAnybody},
+  return {{"/livez", [](const HttpRequest&) { return HttpAnswer{.body = "ok\n"}; }, kAnybody},
           {"/readyz", readiness, kAnybody}};
 }
 
@@ -168,33 +173,40 @@ Status CheckMetrics(const MetricsOptions& options) {
 }
 
 MetricsService::MetricsService(const MetricsOptions& options, const Sources& sources,
-                               const metrics::Registry* registry)
+                               const metrics::Registry* registry, Profiler* profiler)
     : options_(options),
       sources_(sources),
       clock_(sources.local.clock),
       interval_ms_(options.interval_ms) {
   history_.SetSize(SamplesFor(options.interval_ms, options.retention_s));
   if (options.http.port == 0) return;
-  const auto scrape = [registry](metrics::Sections pages) -> std::function<HttpAnswer()> {
-    return [registry, pages] {
+  const auto scrape = [registry](metrics::Sections pages) -> HttpHandler {
+    return [registry, pages](const HttpRequest&) {
       return HttpAnswer{.content_type = "text/plain; version=0.0.4; charset=utf-8",
                         .body = registry->Collect(pages).MetricsText()};
     };
   };
   constexpr metrics::Sections kAllPages =
       metrics::kPageRuntime | metrics::kPageRaft | metrics::kPageStorage | metrics::kPageShard;
-  std::vector<HttpEndpoint::Route> routes = {{"/metrics", scrape(kAllPages)},
-                                             {"/metrics/runtime", scrape(metrics::kPageRuntime)},
-                                             {"/metrics/raft", scrape(metrics::kPageRaft)},
-                                             {"/metrics/storage", scrape(metrics::kPageStorage)},
-                                             {"/metrics/shard", scrape(metrics::kPageShard)},
-                                             {"/health", [this] { return Health(); }}};
+  std::vector<HttpEndpoint::Route> routes = {
+      {"/metrics", scrape(kAllPages)},
+      {"/metrics/runtime", scrape(metrics::kPageRuntime)},
+      {"/metrics/raft", scrape(metrics::kPageRaft)},
+      {"/metrics/storage", scrape(metrics::kPageStorage)},
+      {"/metrics/shard", scrape(metrics::kPageShard)},
+      {"/health", [this](const HttpRequest&) { return Health(); }}};
   for (auto& probe : ProbeRoutes([this] { return sources_.health->Current().ready(); })) {
     routes.push_back(std::move(probe));
   }
   for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
     routes.push_back(std::move(file));
   }
+  constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
+  routes.push_back({"/page/history", [this](const HttpRequest&) { return History(); }, kBrowsers});
+  routes.push_back(
+      {"/page/top",
+       [this, profiler](const HttpRequest& request) { return Top(*profiler, request); },
+       kBrowsers});
   http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), sources.local.runtime());
   sources.local.runtime()->OnStop(runtime::Phase::kBeforeDrain, [this] {
     https_.reset();
@@ -240,6 +252,51 @@ HttpAnswer MetricsService::Health() const {
   return {.status = available ? 200 : 503, .body = std::move(body)};
 }
 
+HttpAnswer MetricsService::History() const {
+  nlohmann::json samples = nlohmann::json::array();
+  for (const metrics::History::Sample& sample : history_.Samples()) {
+    nlohmann::json& fields = samples.emplace_back();
+    for (size_t i = 0; i < sample.size(); ++i)
+      fields[std::string(metrics::History::kNames[i])] = sample[i];
+  }
+  return {.content_type = "application/json", .body = samples.dump()};
+}
+
+void MetricsService::RecordFailedLogin(const std::string& name) const {
+  constexpr std::string_view kClient = "status-page";
+  sources_.users->log().Add({.denied = {.kind = acl::DeniedKind::kAuth, .object = "AUTH"},
+                             .user = name,
+                             .unix_ms = clock_->WallMs(),
+                             .client_info = std::string(kClient)});
+  if (!sources_.audit->enabled()) return;
+  acl::AuditClient client{.address = kClient, .user = std::nullopt};
+  // An unknown name may be a mistyped password.
+  if (sources_.users->Find(name) != nullptr) client.user = name;
+  sources_.audit->AddLogin(client, /*accepted=*/false);
+}
+
+// The credentials of the metrics port show no name of a key or a client. That takes an ACL user.
+HttpAnswer MetricsService::Top(Profiler& profiler, const HttpRequest& request) {
+  acl::AclUserRef user;
+  if (request.login) {
+    // The users of a node that has lost its leader may include a revoked password.
+    if (!sources_.health->Current().ready()) return {.status = 503, .body = "not ready\n"};
+    const auto& [name, password] = *request.login;
+    user = sources_.users->Authenticate(name, password);
+    // A user without a password relies on protected mode, which does not cover this port.
+    if (user != nullptr && user->open()) user = nullptr;
+    // This thread cannot delay a reply, so it refuses a guesser, whether the guess is right or not.
+    if (logins_.Count(request.source, user != nullptr, clock_->MonotonicNs() / 1'000'000, name) > 0)
+      return {.status = 429, .body = "too many failed logins\n"};
+    if (user == nullptr) RecordFailedLogin(name);
+    const std::string_view args[] = {"raft.top"};
+    if (user == nullptr ||
+        user->permissions.Check(*commands::CommandTable::Get().Find(args), args, 0))
+      return {.status = 403, .body = "wrong password, or the user may not run RAFT.TOP\n"};
+  }
+  return {.content_type = "application/json", .body = profiler.Latest()->ToJson(user.get())};
+}
+
 int64_t MetricsService::NsUntilSample() const {
   return sampled_at_ns_ + interval_ms_ * 1'000'000 - clock_->MonotonicNs();
 }
@@ -263,7 +320,9 @@ void MetricsService::Sample() {
   history_.Add({clock_->WallMs(), whole(rate), whole(sources_.clients->count()),
                 whole(sources_.channel->total_depth()), whole(sources_.loops->size()),
                 whole(sources_.workers->size()), whole(sources_.backpressure->full.events()),
-                whole(node.term), whole(node.commit_index), whole(node.applied_index), lag_max});
+                whole(node.term), whole(node.commit_index), whole(node.applied_index), lag_max,
+                whole(memory::ResidentBytes()),
+                whole(sources_.local.engine->keyspace().memory_bytes())});
 }
 
 void MetricsService::AddStats(metrics::Report& out) const {
@@ -301,7 +360,7 @@ Status LoadingEndpoint::Start(const MetricsOptions& options,
                               std::shared_ptr<const tls::Store> certificates) {
   if (options.http.port == 0) return {};
   std::vector<HttpEndpoint::Route> routes = ProbeRoutes([] { return false; });
-  const auto loading = [] {
+  const auto loading = [](const HttpRequest&) {
     return HttpAnswer{.status = 503,
                       .body = "loading: this node is reading its checkpoint and its log\n"};
   };

@@ -14,6 +14,7 @@
 #include "clients/connection/client_registry.h"
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/local_node.h"
+#include "commands/acl/audit_log.h"
 #include "monitoring/http_endpoint.h"
 #include "net/tls/store.h"
 #include "request/dispatcher.h"
@@ -22,6 +23,7 @@
 namespace kiwi::monitoring {
 
 class HttpsGateway;
+class Profiler;
 
 struct MetricsOptions {
   HttpOptions http;                                    // Port 0 turns the endpoint off.
@@ -44,14 +46,16 @@ class MetricsService {
     const request::Stats* stats;
     const request::Backpressure* backpressure;
     const connection::ClientRegistry* clients;
+    acl::AclUsers* users;
+    acl::AuditLog* audit;
     const scheduler::PriorityChannel* channel;
     const net::LoopPool* loops;
     const scheduler::WorkerPool* workers;
   };
 
-  // The registry must outlive the service.
+  // The registry and the profiler must outlive the service.
   MetricsService(const MetricsOptions& options, const Sources& sources,
-                 const metrics::Registry* registry);
+                 const metrics::Registry* registry, Profiler* profiler);
   ~MetricsService();
 
   // Returns the same errors as HttpEndpoint::Start.
@@ -68,6 +72,9 @@ class MetricsService {
   int64_t NsUntilSample() const;
   void Sample();
   HttpAnswer Health() const;
+  HttpAnswer History() const;
+  HttpAnswer Top(Profiler& profiler, const HttpRequest& request);
+  void RecordFailedLogin(const std::string& name) const;
 
   const MetricsOptions options_;
   const Sources sources_;
@@ -75,6 +82,7 @@ class MetricsService {
   std::unique_ptr<HttpEndpoint> http_;   // Null if no metrics port is configured.
   std::unique_ptr<HttpsGateway> https_;  // Null without TLS.
   metrics::History history_;
+  LoginThrottle logins_;  // For the logins of ACL users on the status page.
 
   std::atomic<int64_t> interval_ms_;
   // Only the sampling thread uses the next two fields.

@@ -12,6 +12,7 @@
 #include "monitoring/command_log.h"
 #include "monitoring/latency.h"
 #include "monitoring/metrics_service.h"
+#include "monitoring/top/profiler.h"
 
 namespace kiwi::monitoring {
 
@@ -37,7 +38,7 @@ struct Services {
   // The objects passed by pointer must outlive this struct. `add_stats` must add the statistics of
   // all features to a report, including those of the monitoring services themselves.
   Services(const MetricsOptions& options, const MetricsService::Sources& sources,
-           request::CommandRecorder* recorder, std::string log_dir,
+           request::CommandRecorder* recorder, peers::PeerCalls* peers, std::string log_dir,
            std::function<void(metrics::Report&)> add_stats);
 
   metrics::Registry registry;
@@ -46,6 +47,7 @@ struct Services {
   SlowCallRecorder slow_calls;
   StallWatch stall_watch;
   MemoryMonitor memory;
+  Profiler profiler;
   MetricsService metrics;
 };
 

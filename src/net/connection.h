@@ -17,6 +17,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "base/status.h"
 #include "net/buffers.h"
@@ -122,6 +123,13 @@ class Connection final : private LoopTask {
   bool uses_tls() const { return tls_ != nullptr; }
   bool is_unix() const { return local_.is_unix; }
   bool peer_is_loopback() const { return peer_.is_loopback; }
+  PeerSource peer_source() const { return peer_.source; }
+  // Makes the peer_ methods describe the client of a proxy. It counts as local only if the proxy
+  // is local too.
+  void SetProxiedClient(const Endpoint& client) {
+    const bool local_proxy = std::exchange(peer_, client).is_loopback;
+    peer_.is_loopback &= local_proxy;
+  }
   void SetKeepAlive(int seconds);  // 0 disables keepalive probes.
 
  private:

@@ -3,8 +3,10 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <array>
 #include <cerrno>
 #include <iterator>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -12,6 +14,7 @@
 #include "base/unauthenticated.h"
 #include "net/connection.h"
 #include "net/loop_impl.h"
+#include "net/proxy_protocol.h"
 
 namespace kiwi::net {
 namespace {
@@ -35,6 +38,7 @@ struct Handshaker::Attempt {
   Attempts::iterator place = {};
   Poller* poller = nullptr;
   std::shared_ptr<tls::Session> session = nullptr;  // null until the peer sends a byte
+  std::optional<Endpoint> client = {};              // from the PROXY header
 };
 
 Handshaker::Handshaker(std::string thread_name, size_t accepted_max)
@@ -57,7 +61,8 @@ Result<Loop*> Handshaker::RunningLoop() {
 
 void Handshaker::Begin(const Request& request, const Done& done) {
   if (request.host.empty()) accepted_count_.fetch_add(1);
-  if (request.context == nullptr) return Refuse(request, done, HandshakeFailure("TLS is off"));
+  if (request.tls && request.context == nullptr)
+    return Refuse(request, done, HandshakeFailure("TLS is off"));
   const Result<Loop*> running = RunningLoop();
   if (!running.ok()) return Refuse(request, done, running.status());
   Loop* const loop = *running;
@@ -115,8 +120,25 @@ void Handshaker::EvictOne() {
          HandshakeFailure("too many handshakes are unfinished"));
 }
 
+Result<bool> Handshaker::ReadProxyHeader(Attempt& attempt) {
+  std::array<char, kProxyHeaderBytesMax> bytes;
+  const ssize_t n = ::recv(attempt.request.fd, bytes.data(), bytes.size(), MSG_PEEK);
+  if (n <= 0) return n == 0 || errno != EAGAIN;  // The next reader finds the end or the error.
+  KIWI_ASSIGN_OR_RETURN(ProxyHeader header,
+                        ParseProxyHeader({bytes.data(), static_cast<size_t>(n)}));
+  if (header.bytes != 0) std::ignore = ::recv(attempt.request.fd, bytes.data(), header.bytes, 0);
+  attempt.client = std::move(header.client);
+  return true;
+}
+
 void Handshaker::Continue(Attempt& attempt) {
-  const Request& request = attempt.request;
+  Request& request = attempt.request;
+  if (request.from_proxy) {
+    const Result<bool> read = ReadProxyHeader(attempt);
+    if (read.ok() && !*read) return attempt.poller->Watch(UV_READABLE);
+    request.from_proxy = false;
+    if (!read.ok() || !request.tls) return Finish(attempt, read.status());
+  }
   if (attempt.session == nullptr) {
     if (request.plain_allowed) {
       char first = 0;
@@ -146,14 +168,17 @@ void Handshaker::Finish(Attempt& attempt, const Status& status) {
     return Refuse(ended.request, ended.done, status);
   }
   if (accepted) accepted_count_.fetch_sub(1);
-  ended.done(Socket{ended.request.fd, std::move(ended.session)});
+  ended.done(Socket{ended.request.fd, std::move(ended.session), std::move(ended.client)});
 }
 
 void Handshaker::FailOverdue(int64_t now_ns, const char* reason) {
   for (Attempts* attempts : {&accepted_, &dialed_}) {
     for (auto next = attempts->begin(); next != attempts->end();) {
       Attempt& attempt = *next++;
-      if (attempt.deadline_ns <= now_ns) Finish(attempt, HandshakeFailure(reason));
+      if (attempt.deadline_ns > now_ns) continue;
+      // A proxy sends its header at once, so a silent peer without TLS is an idle client.
+      const bool idle = !attempt.request.tls && now_ns != INT64_MAX;
+      Finish(attempt, idle ? Status() : HandshakeFailure(reason));
     }
   }
 }

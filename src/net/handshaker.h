@@ -1,5 +1,5 @@
 // Runs TLS handshakes on a dedicated thread, so that their cryptography does not delay the net
-// loops.
+// loops. The thread also reads the headers of the PROXY protocol, which come before any handshake.
 #pragma once
 
 #include <atomic>
@@ -27,12 +27,16 @@ class Handshaker {
 
   struct Request {
     int fd = -1;  // Connected and non-blocking. The handshaker takes ownership.
-    std::shared_ptr<const tls::Context> context;
+    std::shared_ptr<const tls::Context> context;  // May be null only if `tls` is false.
     // If set, this side is the client, and the server's certificate must name this host.
     std::string host = {};
     tls::ClientAuth auth = tls::ClientAuth::kRequired;
     bool plain_allowed = false;  // A peer that does not begin with TLS gets a plain socket.
     int64_t timeout_ms = 0;
+    // The peer is a trusted proxy, which may begin with a header. The header is optional, because
+    // other programs on the proxy's machine connect from the same address.
+    bool from_proxy = false;
+    bool tls = true;  // If false, only the header is awaited.
   };
 
   // If more than `accepted_max` incoming handshakes are in progress, one of them is aborted (see
@@ -59,6 +63,8 @@ class Handshaker {
   void Watch(Loop& loop, Request request, Done done);
   void EvictOne();
   void Continue(Attempt& attempt);
+  // Consumes the header, if there is one. Returns false until the first bytes have arrived.
+  static Result<bool> ReadProxyHeader(Attempt& attempt);
   void Finish(Attempt& attempt, const Status& status);
   void FailOverdue(int64_t now_ns, const char* reason);
 

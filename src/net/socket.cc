@@ -7,10 +7,10 @@
 #include <cstddef>
 
 namespace kiwi::net {
-namespace {
 
-Endpoint Describe(const sockaddr_storage& storage, socklen_t length) {
+Endpoint EndpointOf(const sockaddr_storage& storage, socklen_t length) {
   Endpoint endpoint;
+  endpoint.source = SourceOf(storage);
   char text[INET6_ADDRSTRLEN] = "?";
   if (storage.ss_family == AF_INET) {
     const auto& in = reinterpret_cast<const sockaddr_in&>(storage);
@@ -35,13 +35,11 @@ Endpoint Describe(const sockaddr_storage& storage, socklen_t length) {
   return endpoint;
 }
 
-}  // namespace
-
 Endpoint PeerEndpoint(int fd) {
   sockaddr_storage storage{};
   socklen_t length = sizeof storage;
   if (getpeername(fd, reinterpret_cast<sockaddr*>(&storage), &length) != 0) length = 0;
-  Endpoint peer = Describe(storage, length);
+  Endpoint peer = EndpointOf(storage, length);
   // The client of a unix socket has no address, so show the server's path.
   if (peer.is_unix && peer.text == ":0") peer.text = LocalEndpoint(fd).text;
   return peer;
@@ -51,7 +49,7 @@ Endpoint LocalEndpoint(int fd) {
   sockaddr_storage storage{};
   socklen_t length = sizeof storage;
   if (getsockname(fd, reinterpret_cast<sockaddr*>(&storage), &length) != 0) length = 0;
-  return Describe(storage, length);
+  return EndpointOf(storage, length);
 }
 
 }  // namespace kiwi::net

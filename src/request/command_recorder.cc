@@ -387,9 +387,11 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
       .request_bytes = RequestBytesMax(call_.args),
       .reply_bytes = static_cast<int64_t>(written - std::min(written, begin_ + deferred_before_))};
   const bool counts_slots = recorder_->stats_->slots().enabled();
-  if (!counts_slots && !recorder_->ReachesThreshold(size)) [[likely]]
+  CallObserver* const observer = recorder_->observer_.load(std::memory_order_acquire);
+  if (!counts_slots && observer == nullptr && !recorder_->ReachesThreshold(size)) [[likely]]
     return;
   size.request_bytes = RequestBytes(call_.args);
+  if (observer != nullptr) observer->OnCall(batch_.session(), call_, size);
   if (recorder_->ReachesThreshold(size)) {
     recorder_->on_slow_(call_.command, &batch_.session(), call_.args, size);
   }

@@ -84,6 +84,14 @@ struct CallSize {
   int64_t reply_bytes = 0;  // Includes the estimated size of deferred parts of the reply.
 };
 
+// Sees each call of this node's clients once it has run, on the thread that has run it. That may
+// be the applier, so OnCall must be quick.
+class CallObserver {
+ public:
+  virtual ~CallObserver() = default;
+  virtual void OnCall(const SessionState& session, const Call& call, const CallSize& size) = 0;
+};
+
 // Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class CommandRecorder {
  public:
@@ -127,6 +135,8 @@ class CommandRecorder {
   bool monitored() const { return monitors_->any(); }
 
   void SetThresholds(const CallSize& least);
+  // An observer may still be called just after it is replaced, so it must outlive all calls.
+  void SetObserver(CallObserver* observer) { observer_.store(observer); }
   // Returns the counters of the calling thread.
   StatsBlock& counters() { return stats_->Local(); }
 
@@ -144,6 +154,7 @@ class CommandRecorder {
   const CallAuditor auditor_;
   Clock* const clock_;
   const OnSlow on_slow_;
+  std::atomic<CallObserver*> observer_{nullptr};
   std::atomic<int64_t> slow_ns_{std::numeric_limits<int64_t>::max()};
   std::atomic<int64_t> large_request_bytes_{std::numeric_limits<int64_t>::max()};
   std::atomic<int64_t> large_reply_bytes_{std::numeric_limits<int64_t>::max()};

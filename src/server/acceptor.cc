@@ -161,10 +161,12 @@ Acceptor::Acceptor(connection::ClientRegistry* registry, backup::BackupFetches* 
   };
 }
 
-Status Acceptor::Listen(net::Loop* loop, const net::ListenerOptions& options,
-                        const PortNumbers& ports, std::function<bool()> accepts) {
+Status Acceptor::Listen(net::Loop* loop, const AcceptorOptions& options, const PortNumbers& ports,
+                        std::function<bool()> accepts) {
+  KIWI_ASSIGN_OR_RETURN(proxies_, net::TrustedProxies::Parse(options.trusted_proxies));
   ports_ = std::make_unique<ClientPorts>(
-      loop, options, [this](PortKind kind, int fd) { Accept(kind, fd); }, std::move(accepts));
+      loop, options.listener, [this](PortKind kind, int fd) { Accept(kind, fd); },
+      std::move(accepts));
   return ports_->Start(ports);
 }
 
@@ -192,6 +194,7 @@ net::Connection* Acceptor::Connect(net::Loop& loop, const net::Socket& socket) {
     KIWI_LOG(kWarn, "closed a new client: cannot poll its socket fd={}", socket.fd);
     return nullptr;
   }
+  if (socket.client) connection->SetProxiedClient(*socket.client);
   connection->SetKeepAlive(tcp_keepalive_s_.load());
   return connection;
 }
@@ -199,13 +202,16 @@ net::Connection* Acceptor::Connect(net::Loop& loop, const net::Socket& socket) {
 void Acceptor::Accept(PortKind kind, int fd) {
   const bool tls = kind == PortKind::kTls || kind == PortKind::kSentinelTls;
   if (!Admit(fd, tls)) return;
-  if (!tls) return Place(kind, {fd});
+  const bool from_proxy = proxies_.ContainsPeerOf(fd);
+  if (!tls && !from_proxy) return Place(kind, {fd});
   const std::shared_ptr<const tls::Setup> setup = tls_->current();
   handshaker_.Begin(
       {.fd = fd,
        .context = setup->context,
        .auth = setup->policy.auth_clients,
-       .timeout_ms = setup->policy.handshake_timeout_ms},
+       .timeout_ms = setup->policy.handshake_timeout_ms,
+       .from_proxy = from_proxy,
+       .tls = tls},
       [this, kind, peer = net::PeerEndpoint(fd).text](const Result<net::Socket>& socket) {
         if (socket.ok()) return Place(kind, *socket);
         OnHandshakeFailed(peer, socket.status());
@@ -258,7 +264,7 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
                                 .unix_socket = connection->is_unix(),
                                 .tls = connection->uses_tls(),
                                 .created_ms = clock_->MonotonicNs() / 1'000'000,
-                                .source = SourceOf(socket.fd),
+                                .source = connection->peer_source(),
                                 .certificate_users = std::move(users)},
                                [this](uint64_t id) { KillSession(id); });
   // The session owns itself and registers with its loop.
@@ -312,6 +318,9 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
           "Reduced at startup if 'ulimit -n' is too low."),
       Bool("network.protected-mode", &o.protected_mode, kFromField, kRedis | kMutable,
            "While no password is set, accept only clients on this machine."),
+      Words("network.trusted-proxies", &o.trusted_proxies, "", 0,
+            "Addresses or networks, such as 10.0.0.0/24, of load balancers that name their clients "
+            "with the PROXY protocol."),
   };
 }
 

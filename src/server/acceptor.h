@@ -19,6 +19,7 @@
 #include "config/option.h"
 #include "net/handshaker.h"
 #include "net/listener.h"
+#include "net/proxy_protocol.h"
 #include "net/tls/store.h"
 #include "request/session.h"
 
@@ -40,6 +41,7 @@ struct AcceptorOptions {
   size_t max_clients = 0;
   bool protected_mode = true;
   int keepalive_s = 0;
+  std::vector<std::string> trusted_proxies;
 };
 
 config::Rows AcceptorRows(AcceptorOptions& o);
@@ -103,7 +105,7 @@ class Acceptor {
 
   // Binds the client ports. Clients are accepted once `loop` runs, and while `accepts` returns
   // true. Call it once.
-  Status Listen(net::Loop* loop, const net::ListenerOptions& options, const PortNumbers& ports,
+  Status Listen(net::Loop* loop, const AcceptorOptions& options, const PortNumbers& ports,
                 std::function<bool()> accepts);
   // Stops accepting clients, but keeps existing connections. Call it before the loop is destroyed.
   void Close();
@@ -138,6 +140,7 @@ class Acceptor {
   Clock* const clock_;
   LoginThrottle logins_;
   request::SessionServices services_;
+  net::TrustedProxies proxies_;  // Constant after Listen.
   std::unique_ptr<ClientPorts> ports_;
   // The number of clients that count toward maxclients, including those still waiting to be
   // assigned to a loop or to complete a TLS handshake.

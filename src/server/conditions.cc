@@ -60,10 +60,6 @@ constexpr health::Kind kForeignCaller = {
     "if nodes have moved, run kiwi-ctl address; if this node has only inherited its address, "
     "remove that from the other cluster; if its own cluster is a mistake, follow the runbook"};
 
-constexpr health::Kind kArchiverSilent = {
-    "archiver-silent", Severity::kDegraded, kNoEffect,
-    "start kiwi-ctl archive, or remove the cause that it prints; if it is gone for good, run "
-    "RAFT.ARCHIVE FORGET on each node"};
 constexpr health::Kind kDiskLow = {"disk-low", Severity::kDegraded, kNoEffect,
                                    "enlarge the disk, or remove other files"};
 constexpr health::Kind kKeySourceFailed = {
@@ -195,7 +191,7 @@ void ServerConditions::Check(health::ConditionList& out) {
     out.Check(kDiskLow, low_disk_);
     out.Check(kHiddenDatabases, hidden_databases_);
   }
-  out.Check(kArchiverSilent, parts_.backups.archive.DescribeSilence());
+  parts_.backups.archive.CheckConditions(out);
   const std::string key_fault = parts_.backups.key_watch.fault();
   out.Check(kKeySourceFailed,
             If(!key_fault.empty(), "this node could not start again: " + key_fault));

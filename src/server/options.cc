@@ -286,6 +286,9 @@ Result<ServerOptions> CheckedServerOptions(const Config& config, config::ErrorLi
   Result<std::vector<std::string>> bind = ListenAddresses(config);
   errors.Add(bind.status());
   errors.Add(Service::Check(config));
+  errors.Add(net::TrustedProxies::Parse(config.Read(AcceptorRows).trusted_proxies)
+                 .status()
+                 .WithContext(config.Where("network.trusted-proxies")));
   errors.Add(monitoring::CheckMetrics(config.Read(monitoring::MetricsRows)));
   errors.Add(monitoring::CheckTracing(config.Read(monitoring::TracingRows)));
   Result<acl::AclUserTable> users = acl::ReadConfiguredUsers(config);

@@ -67,6 +67,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
     sharding_ = std::make_unique<shards::Sharding>(parts_.local_node(), &parts_.view);
     sharded_search_ = std::make_unique<search::ShardedSearch>(
         sharding_->local(), &sharding_->change_forwarder(), &parts_.view, &parts_.channel);
+    parts_.monitoring.profiler.JoinShards(sharding_->local());
     parts_.recovery_job.healer().WatchShards([this] { return sharding_->MissesShard(); });
   } else if (parts_.cluster) {
     no_sharding_ = std::make_unique<shards::RefusingBus>(
@@ -137,8 +138,7 @@ Status Server::StartComponents() {
   if (parts_.cluster) parts_.cluster->transport().SetDataLoop(&first);
   // Bind the ports first, so that a port conflict is reported before the log is replayed. Clients
   // are not accepted until the loops start.
-  KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(&first, parts_.options.acceptor.listener,
-                                              parts_.options.ports,
+  KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(&first, parts_.options.acceptor, parts_.options.ports,
                                               [this, since_ns = int64_t{0}]() mutable {
                                                 // The first call comes once the loops run, so the
                                                 // wait is measured from here.

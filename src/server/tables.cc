@@ -42,6 +42,8 @@ namespace kiwi::commands {
   ROW(Memory)              \
   ROW(CommandLog)          \
   ROW(Latency)             \
+  ROW(HotKeys)             \
+  ROW(Top)                 \
   ROW(Debug)               \
   ROW(Eval)                \
   ROW(Script)              \

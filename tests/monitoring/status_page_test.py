@@ -176,11 +176,11 @@ def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, s
     page.open(node)
     page.expect("verdict", "^This node is healthy$")
     page.expect("storage", r"^Free for data\t[\d.]+ [MGT]B of [\d.]+ [MGT]B$")
-    page.expect("storage", r"^Last backup from this node\tnone$")
+    page.expect("storage", r"^Last backup\tnone$")
     assert page.text("injection") == ""
     page.driver.execute_script("Date.now = () => 0")  # Ages must not depend on the browser's clock.
     succeeded(ctl("backup", tmp_path / "backup", node=node))
-    page.expect("storage", r"^Last backup from this node\t([2-9]|\d\d) s ago$")
+    page.expect("storage", r"^Last backup\t([2-9]|\d\d) s ago$")
 
     def answer_with(status, text):
         page.driver.execute_script(
@@ -226,3 +226,17 @@ def test_a_browser_shows_all_shards(page, start_shards):
     page.expect("shards", r"^1\tfailed\t")
     page.expect("conditions", r"^degraded\tshard-down\t")
     assert page.driver.get_log("browser") == []
+
+
+@pytest.mark.soak
+def test_a_browser_shows_history_and_names_keys_only_after_a_login(page, start_node):
+    node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN, "metrics.interval-ms": 100})
+    ok(node.command("DEBUG", "POPULATE", 1000, "cart"))
+    wait_until("the node has a history", lambda: len(node.command("RAFT.STATUS", "HISTORY")) > 40)
+    page.open(node)
+    page.expect("verdict", "^This node is healthy$")
+    assert page.driver.execute_script("return charts.throughput.chart.data.datasets[0].data.length") > 40
+    page.driver.execute_script("byId('top-details').open = true")
+    page.expect("top-prefixes", r"^hidden\t1k\t")
+    page.driver.execute_script("byId('top-login').requestSubmit()")
+    page.expect("top-prefixes", r"^cart:\t1k\t")

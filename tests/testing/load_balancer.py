@@ -28,10 +28,10 @@ class LoadBalancer:
 
     With the algorithm "roundrobin", connections go to the servers in the given order. Without `closes_sessions`, a
     server that fails its health check keeps its connections. With `prefers_first`, the first server is the one in
-    HAProxy's own zone.
+    HAProxy's own zone. With `names_clients`, HAProxy speaks the PROXY protocol.
     """
 
-    def __init__(self, servers, algorithm=None, closes_sessions=True, prefers_first=False):
+    def __init__(self, servers, algorithm=None, closes_sessions=True, prefers_first=False, names_clients=False):
         self.servers, self.port, self._status_port = servers, free_port(), free_port()
         text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
         text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
@@ -42,6 +42,8 @@ class LoadBalancer:
             text = re.sub(r"balance \w+", f"balance {algorithm}", text)
         if not closes_sessions:
             text = text.replace(" on-marked-down shutdown-sessions", "")
+        if names_clients:
+            text = text.replace("default-server ", "default-server send-proxy-v2 ")
         lines = [f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}" for each in servers]
         if prefers_first:
             recipe = re.search(r"^```text\n(.*? backup\n)```$", GUIDE.read_text(), re.S | re.M)[1]

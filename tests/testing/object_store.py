@@ -120,6 +120,17 @@ class FakeS3:
         self._server.shutdown()
         self._server.server_close()
 
+    def get(self, key):
+        return self.objects[key]
+
+    def put(self, key, data):
+        with self.lock:
+            self.objects[key] = data
+
+    def delete(self, key):
+        with self.lock:
+            del self.objects[key]
+
     def keys(self, pattern=""):
         with self.lock:
             return sorted(key for key in self.objects if re.search(pattern, key))
@@ -258,6 +269,19 @@ class SeaweedFS:
         if self._process:
             self._process.kill()
             self._process.wait()
+
+    def get(self, key):
+        return self.request("GET", f"/{key}")[1]
+
+    def put(self, key, data):
+        assert self.request("PUT", f"/{key}", data)[0] == 200
+
+    def delete(self, key):
+        assert self.request("DELETE", f"/{key}")[0] == 204
+
+    def keys(self, pattern=""):
+        keys = re.findall(r"<Key>(.*?)</Key>", self.request("GET", "")[1].decode())
+        return sorted(key for key in keys if re.search(pattern, key))
 
     def request(self, method, path, body=b""):
         """Sends a request for `path` within the bucket, and returns the status and the body of the reply."""

@@ -15,12 +15,21 @@ namespace kiwi::metrics {
 // Thread-safe.
 class History {
  public:
-  static constexpr std::array<std::string_view, 11> kNames = {
-      "unix_ms",         "commands_per_second", "clients", "queued_batches", "network_threads",
-      "storage_threads", "backpressure_events", "term",    "commit_index",   "applied_index",
-      "lag_entries"};
+  static constexpr std::array<std::string_view, 13> kNames = {"unix_ms",
+                                                              "commands_per_second",
+                                                              "clients",
+                                                              "queued_batches",
+                                                              "network_threads",
+                                                              "storage_threads",
+                                                              "backpressure_events",
+                                                              "term",
+                                                              "commit_index",
+                                                              "applied_index",
+                                                              "lag_entries",
+                                                              "resident_bytes",
+                                                              "keyspace_bytes"};
   using Sample = std::array<int64_t, kNames.size()>;
-  // Keeps the history below 1 MiB, regardless of the configured size.
+  // Keeps the history at about 1 MB, regardless of the configured size.
   static constexpr size_t kSamplesMax = 10'000;
 
   // Sets the number of samples to keep, which is at least one.

@@ -136,7 +136,7 @@ bool SentinelSession::LogIn(std::string_view user, std::string_view password) {
                                                                identity_->password_hash));
   logged_in_ |= accepted;
   const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
-  connection_->Suspend(identity_->logins->Count(SourceOf(connection_->fd()), accepted, now_ms));
+  connection_->Suspend(identity_->logins->Count(connection_->peer_source(), accepted, now_ms));
   acl::AuditClient client = Audited();
   if (known) client.user = user;
   identity_->audit->AddLogin(client, accepted);

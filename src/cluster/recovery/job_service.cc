@@ -93,8 +93,12 @@ std::string DescribeJob(const identity::Job& job, const Status& activity) {
 
 }  // namespace
 
-JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity)
-    : local_(local), identity_(*identity), healer_(local, identity) {
+JobService::JobService(const membership::LocalNode& local, membership::IdentityService* identity,
+                       std::function<std::string()> locate_archive)
+    : local_(local),
+      identity_(*identity),
+      locate_archive_(std::move(locate_archive)),
+      healer_(local, identity) {
   identity_.Serve(identity::kStoreJob, std::bind_front(&JobService::Accept, this),
                   identity_.admin());
   // This reports on the admin thread's work, so it must not wait for that thread.
@@ -225,7 +229,7 @@ identity::JobStatus JobService::Describe() const {
       .data_bytes = std::max<uint64_t>({local_.engine->keyspace().memory_bytes(), FileBytes(staged),
                                         FileBytes(staged + storage::kPartialSuffix)}),
       .applied_unix_ms = applied.now_ms + applied.unix_offset_ms,
-      .archived = local_.node().persister().archived() != 0};
+      .archive = locate_archive_()};
   if (local_.cluster != nullptr) {
     for (const raft::SnapshotProgress& snapshot : local_.cluster->transfer().progress()) {
       if (snapshot.direction == raft::SnapshotProgress::Direction::kSending) continue;

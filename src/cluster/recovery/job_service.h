@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -22,8 +23,10 @@ namespace kiwi::recovery {
 // Thread-safe. Every node has this service, even without a raft.port.
 class JobService {
  public:
-  // `identity` must outlive the service.
-  JobService(const membership::LocalNode& local, membership::IdentityService* identity);
+  // `identity` must outlive the service. `locate_archive` fills in JobStatus::archive.
+  JobService(
+      const membership::LocalNode& local, membership::IdentityService* identity,
+      std::function<std::string()> locate_archive = [] { return std::string(); });
 
   // Reads the stored job. An unreadable one is dropped, because it must not keep the node from
   // starting, and kiwi-ctl can plan again. Call this before IdentityService::Start.
@@ -64,6 +67,7 @@ class JobService {
 
   const membership::LocalNode local_;
   membership::IdentityService& identity_;
+  const std::function<std::string()> locate_archive_;
   Mutex file_mu_;  // Serializes changes of the job.
   mutable Mutex mu_;
   std::shared_ptr<const Stored> held_ KIWI_GUARDED_BY(mu_);

@@ -402,7 +402,7 @@ void CheckShardConditions(Sharding* sharding, health::ConditionList& out) {
       "make sure that both shards have leaders, and that these reach each other"};
   static constexpr health::Kind kShardNotArchived = {
       "shard-not-archived", health::Severity::kDegraded, health::kNoEffect,
-      "run kiwi-ctl archive for the whole cluster, or RAFT.ARCHIVE FORGET on the nodes of the "
+      "run kiwi-ctl archive for the whole cluster, or RAFT.ARCHIVE FORGET on a node of the "
       "other shards"};
   std::vector<std::string> down;
   std::string unarchived;

@@ -33,8 +33,7 @@ constexpr std::string_view kForeignNames[] = {
     "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
-    "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
-    "trimslots"};
+    "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "trimslots"};
 
 // Returns true if `name` is in kForeignNames, ignoring case. `name` is a rule without its sign,
 // such as "@bloom".

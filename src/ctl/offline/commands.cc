@@ -18,6 +18,7 @@
 #include "backup/archive_reader.h"
 #include "backup/cluster_archive.h"
 #include "backup/location.h"
+#include "backup/state.h"
 #include "backup/target.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
@@ -467,7 +468,10 @@ class LogPrinter {
   bool Passes(const LoggedCommand& command) {
     return (!search_ || search_->Matches(command)) && command.position.index >= filter_.from &&
            command.unix_ms >= from_unix_ms_ && command.unix_ms <= to_unix_ms_ &&
-           (filter_.command.empty() || HasName(command, filter_.command));
+
+           // The archiver's reports would double the listing.
+           (filter_.command.empty() ? !HasName(command, std::string(backup::kStateCommand))
+                                    : HasName(command, filter_.command));
   }
 
   const LogFilter& filter_;

@@ -25,6 +25,7 @@
 
 #include "backup/cluster_archive.h"
 #include "backup/location.h"
+#include "backup/manifest.h"
 #include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
@@ -404,11 +405,27 @@ std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
   return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
 }
 
-bool WasArchived(identity::Nodes& nodes, const identity::RecoveryPlan& plan) {
-  return std::ranges::any_of(plan.initial_members, [&nodes](const identity::Surveyed& node) {
+// Compares the data that a recovery keeps with the archive that the nodes know. Returns an empty
+// string if they know none, or if it has nothing newer.
+std::string DescribeNewerArchive(identity::Nodes& nodes, const identity::RecoveryPlan& plan) {
+  std::string location;
+  for (const identity::Surveyed& node : plan.initial_members) {
     const Result<identity::JobStatus> status = nodes.Ask(node.address, identity::kReadJob);
-    return status.ok() && status->archived;
-  });
+    if (status.ok() && location.empty()) location = status->archive;
+  }
+  if (location.empty()) return {};
+  const identity::NodeView& donor = *plan.initial_members.front().view;
+  const std::string advice = "; to keep them, add --from " + ShellCommand({location});
+  const Result<backup::Manifest> manifest = backup::ReadManifest(location);
+  if (!manifest.ok() || manifest->generation != donor.membership.generation)
+    return "the archive, which cannot be read from here, may hold newer writes" + advice;
+  const uint64_t kept =
+      donor.disk == identity::Disk::kIntact ? donor.last_index : donor.applied_index;
+  // The log of a deposed leader can be longer than the archive, and still lack its writes.
+  const bool may_differ = manifest->last_term == 0 || manifest->last_term > donor.last_term;
+  if (manifest->last_index <= (may_differ ? donor.applied_index : kept)) return {};
+  return fmt::format("the archive holds newer writes, up to entry {}{}", manifest->last_index,
+                     advice);
 }
 
 // For a shard that needs no recovery, prints advice on how to repair its nodes individually.
@@ -846,11 +863,8 @@ class Recovery {
         AddLine("loses", "writes that only node " + ids + " have stored");
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
-      if ((damaged || !ids.empty()) && WasArchived(nodes_, part.plan)) {
-        ShowLine("note",
-                 "the archive may hold these writes; compare with kiwi-ctl log ARCHIVE, and keep "
-                 "them with --from ARCHIVE");
-      }
+      if (const std::string newer = DescribeNewerArchive(nodes_, part.plan); !newer.empty())
+        ShowLine("note", newer);
       if (part.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
                                       GenerationNumber(part.plan.ended)));

@@ -417,7 +417,7 @@ Status AwaitArchived(DirectoryClient* directory, const Shard& shard) {
     if (!deadline.Pause(kPollMin)) {
       return {StatusCode::kUnavailable,
               fmt::format("the archive lacks the last writes of {}: run kiwi-ctl archive, or, if "
-                          "the archiver is gone for good, RAFT.ARCHIVE FORGET on the shard's nodes",
+                          "the archiver is gone for good, RAFT.ARCHIVE FORGET on one of its nodes",
                           shard.Label())};
     }
     KIWI_ASSIGN_OR_RETURN(status, directory->Send(shard, {"RAFT.STATUS"}));

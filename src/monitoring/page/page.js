@@ -79,7 +79,11 @@ class TimeChart {
 
   // Adds a point to each line. `values` holds pairs of label and value; other lines get a gap.
   add(values) {
-    const now = Date.now();
+    this.append(values, Date.now());
+    this.chart.update();
+  }
+
+  append(values, now) {
     const byLabel = new Map(values);
     const lines = this.chart.data.datasets;
     for (const label of byLabel.keys()) {
@@ -92,7 +96,6 @@ class TimeChart {
     }
     const min = Math.min(now - 30000, ...lines.map(line => line.data[0].x));
     Object.assign(this.chart.options.scales.x, {min, max: now});
-    this.chart.update();
   }
 }
 
@@ -145,7 +148,7 @@ function showNode(now) {
     'clients': now.sum('kiwi_clients'),
     'lag-note': leader && role !== 'leader' ? `the page of node ${leader} shows their lag` : '',
   });
-  charts.memory.add(['resident', 'allocated', 'keyspace'].map(kind => [kind, now.sum('kiwi_memory_bytes', {kind})]));
+  charts.memory.add(['resident', 'keyspace'].map(kind => [kind, now.sum('kiwi_memory_bytes', {kind})]));
 }
 
 // Returns the badge for the link to a peer. It also shows how long the peer has been silent,
@@ -173,9 +176,13 @@ function showMembers(now) {
 function showStorage(now) {
   const disks = now.all('kiwi_disk_free_bytes').map(({labels: {folder}, value}) =>
     [`Free for ${folder === 'log' ? 'the log' : folder}`, `${bytes(value)} of ${bytes(now.sum('kiwi_disk_size_bytes', {folder}))}`]);
-  // Only the node that has served a backup knows of it.
-  const backup = now.sum('kiwi_last_backup_timestamp_seconds');
-  setRows('storage', [...disks, ['Last backup from this node', backup ? `${age(now, backup)} ago` : 'none']]);
+  const ago = (name, otherwise) => (now.sum(name) ? `${age(now, now.sum(name))} ago` : otherwise);
+  setRows('storage', [
+    ...disks,
+    ['Last backup', ago('kiwi_last_backup_timestamp_seconds', 'none')],
+    ['Archive restores until', ago('kiwi_archive_restores_until_timestamp_seconds', '–')],
+    ['Archive verified', ago('kiwi_archive_verified_timestamp_seconds', 'never')],
+  ]);
 }
 
 function slotsOf(slots, ranges) {
@@ -225,7 +232,7 @@ function showRequests(now, previous, oldest) {
   const rate = labels => now.rate(previous, 'kiwi_requests_total', labels);
   const latency = (share, labels) => now.quantile(oldest, share, 'kiwi_batch_seconds', labels);
   setTexts({rate: count(rate()), p99: seconds(latency(0.99))});
-  charts.throughput.add(PRIORITIES.map(priority => [priority, rate({priority})]));
+  charts.throughput.add([['all', rate()]]);
   charts.latency.add([['99 %', latency(0.99)], ['median', latency(0.5)]]);
   setRows('priorities', PRIORITIES.map(priority => [
     priority,
@@ -272,11 +279,11 @@ let scrapes = [];  // The last scrapes since the server started, oldest first.
 let answeredMs = null;
 
 // Returns null if the node does not answer in time.
-async function fetchMetrics() {
+async function fetchText(path, headers = {}) {
   // fetch refuses a relative URL if the address of the page includes a password.
-  const url = new URL('page/metrics', location.origin + location.pathname);
+  const url = new URL(path, location.origin + location.pathname);
   try {
-    const answer = await fetch(url, {signal: AbortSignal.timeout(TIMEOUT_MS)});
+    const answer = await fetch(url, {headers, signal: AbortSignal.timeout(TIMEOUT_MS)});
     return {status: answer.status, text: await answer.text(), unixS: Date.parse(answer.headers.get('Date')) / 1000};
   } catch {
     return null;
@@ -317,7 +324,7 @@ function showFailure(answer) {
 }
 
 async function poll() {
-  const answer = await fetchMetrics();
+  const answer = await fetchText('page/metrics');
   setTimeout(poll, POLL_MS);
   // A proxy may answer with a login page, whose lack of conditions must not read as healthy.
   const now = answer?.status === 200 ? new Scrape(answer.text, performance.now(), answer.unixS) : null;
@@ -328,4 +335,17 @@ async function poll() {
   }
 }
 
-poll();
+// Fills the charts with the node's own samples. They are placed by their age, because the browser's
+// clock may differ.
+async function showHistory() {
+  const answer = await fetchText('page/history');
+  const samples = answer?.status === 200 ? JSON.parse(answer.text) : [];
+  const offsetMs = Date.now() - samples.at(-1)?.unix_ms;
+  for (const sample of samples.filter(({unix_ms: ms}) => ms + offsetMs > Date.now() - CHART_MS)) {
+    charts.throughput.append([['all', sample.commands_per_second]], sample.unix_ms + offsetMs);
+    charts.memory.append([['resident', sample.resident_bytes], ['keyspace', sample.keyspace_bytes]], sample.unix_ms + offsetMs);
+  }
+}
+
+// A proxy may answer with a login page instead of JSON.
+showHistory().catch(() => {}).then(poll);

@@ -74,7 +74,8 @@ struct JobStatus {
   uint64_t received_bytes = 0;  // The progress of a snapshot that the node receives,
   uint64_t expected_bytes = 0;  // and an estimate of its size.
   int64_t applied_unix_ms = 0;  // The time of the last write that the node has applied, or 0.
-  bool archived = false;        // An archiver has followed the node's generation.
+  std::string archive =
+      {};  // The location of the archive of the node's generation, if it knows one.
 
   // Ignores the revision, which only the runner of the revised part receives.
   bool Holds(const Job& other) const {
@@ -82,7 +83,7 @@ struct JobStatus {
   }
   static auto Fields(auto& s) {
     return std::tie(s.job, s.activity, s.blocked, s.data_bytes, s.received_bytes, s.expected_bytes,
-                    s.applied_unix_ms, s.archived);
+                    s.applied_unix_ms, s.archive);
   }
 };
 

@@ -12,7 +12,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.crc32c import crc32c
-from testing.ctl import ctl, ctl_command, recover, succeeded
+from testing.ctl import ctl, ctl_command, recover, succeeded, try_recover
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.ports import free_port
@@ -23,7 +23,7 @@ from testing.upgrades import next_build, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
-LAG, LAST_BACKUP = "kiwi_archive_lag_entries", "kiwi_last_backup_timestamp_seconds"
+LAST_BACKUP = "kiwi_last_backup_timestamp_seconds"
 NO_CHECKS = {"raft.checksum-interval-ms": 0}
 FLUSH = "return redis.call('FlushAll')"
 
@@ -305,40 +305,56 @@ def test_one_run_takes_a_backup_although_a_follower_gave_the_entries(start_clust
     assert "stored a backup" in catch_up(leader, archive)
 
 
-def test_only_a_stored_backup_counts(start_node, tmp_path):
-    node = start_node({"metrics.port": free_port()})
-    with node.client() as client:
+def test_only_a_stored_backup_counts_and_all_nodes_know_it(start_cluster, tmp_path):
+    cluster = start_cluster(STEADY, metrics=True)
+    follower = cluster.followers()[0]
+    with follower.client() as client:
         fetch_backup(client, tmp_path / "fetched")
-    assert metric(node, LAST_BACKUP) == 0
-    succeeded(ctl("backup", tmp_path / "stored", node=node))
-    assert metric(node, LAST_BACKUP) > 0
+    assert metric(follower, LAST_BACKUP) == 0
+    succeeded(ctl("backup", tmp_path / "stored", node=follower))
+    wait_until("all nodes know it", lambda: all(metric(node, LAST_BACKUP) > 0 for node in cluster.alive()))
+    assert re.search(f"^last backup: .*Z, in {tmp_path}/stored$", ctl("status", node=cluster.leader()).stdout, re.M)
+    # The second backup holds the record of the first, which does not describe its clone.
+    succeeded(ctl("backup", tmp_path / "second", node=follower))
+    with restored(tmp_path / "second") as clone:
+        assert clone.status()["backup_unix_ms"] == 0
 
 
-def test_a_recovery_points_to_the_archive(start_cluster, archive):
+def test_a_recovery_compares_the_survivor_with_the_archive(start_cluster, archive):
     cluster = start_cluster(STEADY)
-    survivor, lost = cluster.wait_serving(), cluster.followers()
-    catch_up(survivor, archive)
-    for server in lost:
-        server.kill()
-    wait_until("it has no quorum", lambda: survivor.status()["leader_id"] == 0)
-    assert "the archive may hold these writes" in recover([survivor])
+    leader, (survivor, other) = cluster.wait_serving(), cluster.followers()
+    catch_up(leader, archive)
+    wait_until("it knows the archive", lambda: survivor.status()["archived_index"] != 0)
+    survivor.stop()
+    ok(leader.command("SET", "late", 1))
+    catch_up(leader, archive)
+    leader.kill()
+    other.kill()
+    survivor.start(wait=False)
+    wait_until("it knows the archive again", lambda: survivor.ask("RAFT.STATUS") and survivor.status()["archived_index"])
+
+    def plan():
+        result = try_recover([survivor])
+        return result.stdout + result.stderr
+    assert re.search(f"the archive holds newer writes, .* add --from {archive}", plan())
+    archive.rename(archive.with_name("elsewhere"))
+    assert "cannot be read from here, may hold newer writes" in plan()
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
     node = start_node(NO_CHECKS | {"metrics.port": free_port(), "raft.log-max-bytes": "4mb",
                                    "raft.checkpoint-bytes": "1mb", "raft.max-entry-bytes": "1mb"})
-    assert metric(node, LAG) == metric(node, LAST_BACKUP) == 0
+    assert metric(node, LAST_BACKUP) == 0
     catch_up(node, archive)
     backup_time = metric(node, LAST_BACKUP)
     ok(node.command("SET", "held", 1))
     ok(node.command("RAFT.CHECKPOINT"))
     node.stop()
     ok(node.start().command("RAFT.CHECKPOINT"))
-    assert metric(node, LAG) > 0 and metric(node, LAST_BACKUP) == backup_time > 0
+    assert metric(node, LAST_BACKUP) == backup_time > 0
     assert "gap" not in catch_up(node, archive)
-    wait_until("the lag is gone", lambda: metric(node, LAG) == 0)
 
-    end = node.status()["last_index"]
+    end = node.status()["archived_index"]
     wait_until("the log is compacted anyway",
                lambda: ok(node.command("SET", "large", "x" * 500_000)) and node.status()["first_index"] > end + 1)
     said = catch_up(node, archive)
@@ -350,7 +366,7 @@ def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
 
     ok(node.command("SET", "unarchived", 1))
     ok(node.command("RAFT.ARCHIVE", "FORGET"))
-    assert metric(node, LAG) == 0
+    assert node.status()["archived_index"] == 0
 
 
 def test_retention_keeps_what_its_period_needs(start_node, archive):
@@ -402,7 +418,7 @@ def test_retention_outlasts_jumps_of_the_clock(start_node, archive):
 def test_an_archiver_needs_rights_and_the_listing_hides_passwords(node, archive):
     ok(node.command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@admin", "+raft.status"))
     assert "NOPERM" in ctl("--user", "app", "--password", "secret", "archive", archive, node=node).stderr
-    assert error_of(node.command("RAFT.ARCHIVE", "FETCH", 2, 1)).startswith("MISMATCH")
+    assert error_of(node.command("RAFT.ARCHIVE", "FETCH", 2, 1, 0)).startswith("MISMATCH")
     catch_up(node, archive)
     run_pipeline(node, ("ACL", "SETUSER", "app", ">another"), ("CONFIG", "SET", "requirepass", "secret"))
     succeeded(ctl("--password", "secret", "archive", archive, "--once", node=node))
@@ -437,8 +453,7 @@ def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_clu
 
     def write(key):
         wait_until("the cluster takes a write", lambda: cluster.leader().ask("SET", key, plain) == "OK")
-        wait_until("each member knows that it is archived",
-                   lambda: said() and all(metric(node, LAG) == 0 for node in cluster.alive()))
+        wait_until("the write is archived", lambda: said() and key in ctl("log", archive, "--key-file", keys).stdout)
 
     with archiver(leader, archive, *login) as said:
         wait_until("it has a backup", lambda: "stored a backup" in said())
@@ -522,4 +537,4 @@ def test_a_time_before_the_first_write_is_refused(start_cluster, archive):
     catch_up(cluster.leader(), archive)
     ok(cluster.leader().command("SET", "k", 1))
     catch_up(cluster.leader(), archive)
-    assert "no write from before" in refusal(archive, {"until-time": "2001-01-01T00:00:00Z"})
+    assert "from before that point" in refusal(archive, {"until-time": "2001-01-01T00:00:00Z"})

@@ -104,3 +104,17 @@ def test_a_missing_database_stops_the_restore_before_any_write(node, start_node,
     small = start_node({"databases": 2})
     assert "no database 5" in refusal(ctl("restore", backup, "--match", "*", node=small))
     assert small.command("DBSIZE") == 0
+
+
+def test_a_queue_is_rescued_beside_the_live_one(node, backup):
+    assert node.command("RPUSH", "jobs", "old") == 1
+    ok(in_database(node, 2, "SET", "twice", 2))
+    ok(node.command("SET", "twice", 0))
+    succeeded(ctl("backup", backup, node=node))
+    ok(node.command("LSET", "jobs", 0, "new"))
+    for target in (("--to-prefix", "rescued:"), ("--to-db", 5)):
+        assert "1 to create, 0 to overwrite" in succeeded(ctl("restore", backup, "--match", "jobs", *target, node=node))
+    assert node.command("LPOP", "rescued:jobs") == in_database(node, 5, "LPOP", "jobs") == b"old"
+    assert node.command("LRANGE", "jobs", 0, -1) == [b"new"]
+    assert "several databases hold twice" in refusal(ctl("restore", backup, "--match", "*", "--to-db", 6, node=node))
+    assert in_database(node, 6, "DBSIZE") == 0

@@ -21,6 +21,7 @@ DIGEST = "0123456789abcdef"
 LEFT_OUT = {
     "monitor", "psync", "quit", "sync",  # These end the exchange of one reply for each request.
     "bgrewriteaof", "pfselftest", "raft.checkpoint", "save",  # These take long and have their own tests.
+    "hotkeys|start", "raft.top",  # These keep sampling during later cells.
     "raft.rotate_key",  # It needs a node with keys.
     "shard|init",  # It would turn the cluster into a shard for all later cells.
 }

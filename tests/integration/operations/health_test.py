@@ -27,7 +27,7 @@ WARNING, DEGRADED, UNAVAILABLE = "warning", "degraded", "unavailable"
 READY, UNREADY = True, False
 # The severity of each condition that this file provokes, and whether the node stays ready.
 KINDS = {
-    "archiver-silent": (DEGRADED, READY),
+    "archive-behind": (DEGRADED, READY),
     "busy": (UNAVAILABLE, UNREADY),
     "catching-up": (UNAVAILABLE, UNREADY),
     "certificate-expiring": (WARNING, READY),
@@ -64,6 +64,7 @@ KINDS = {
 }
 # The tests of other features provoke the remaining conditions.
 ELSEWHERE = {
+    "archive-failed": "durability/backup_state_test.py",
     "cache-emptied": "cluster/cache_healing_test.py",
     "disputed": "cluster/divergence_test.py",
     "fenced": "cluster/identity_test.py",
@@ -265,12 +266,14 @@ def test_a_slow_script_that_writes_leaves_the_node_ready():
             node.kill()
 
 
-def test_an_archiver_that_misses_its_mark_is_reported_after_a_restart_too():
+def test_a_dead_archiver_is_reported_after_a_restart_too():
     node = lone_node()
-    ok(node.command("RAFT.ARCHIVE", "MARK", node.status()["generation_id"], 1, 1))
-    shown(node, "archiver-silent")
+    # A backup::ArchiveState with the location "/a", and a patience of 1 ms.
+    report = b"\x08\x02/a\x01\x00\x01\x00\x02"
+    ok(node.command("RAFT.ARCHIVE", "REPORT", node.status()["generation_id"], report))
+    shown(node, "archive-behind")
     node.kill()
-    ok(node.start().command(*advice(shown(node, "archiver-silent"), "RAFT.ARCHIVE FORGET")))
+    ok(node.start().command(*advice(shown(node, "archive-behind"), "RAFT.ARCHIVE FORGET")))
     await_healthy(node)
 
 

@@ -155,6 +155,12 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
                     "… generation 3 serves")
         site.follow(4, f"{REDIS_CLI} get greeting", "hello")
 
+        switch = re.search(r"node3\$ (sed .*)", (GUIDE.parent / "shards.md").read_text())[1]
+        site.follow(3, switch)
+        site.follow(3, "systemctl stop kiwi")
+        site.follow(3, "systemctl start kiwi")
+        site.follow(4, f"{REDIS_CLI} cluster info", "cluster_state:ok…")
+
 
 def test_haproxy_prefers_the_node_in_its_zone():
     with Cluster(metrics=True, tls=False) as cluster, LoadBalancer(cluster.servers, prefers_first=True) as balancer:

@@ -51,8 +51,9 @@ class HttpEndpointTest : public ::testing::Test {
     endpoint_ = std::make_unique<HttpEndpoint>(
         std::move(options),
         std::vector<HttpEndpoint::Route>{
-            {"/metrics", [] { return HttpAnswer{.body = "kiwi_up 1\n"}; }},
-            {"/health", [] { return HttpAnswer{.status = 503, .body = "no leader\n"}; }}},
+            {"/metrics", [](const HttpRequest&) { return HttpAnswer{.body = "kiwi_up 1\n"}; }},
+            {"/health",
+             [](const HttpRequest&) { return HttpAnswer{.status = 503, .body = "no leader\n"}; }}},
         &runtime_);
     ASSERT_TRUE(runtime_.StartTimers().ok());
     const Status status = endpoint_->Start();

@@ -123,7 +123,8 @@ Status Export::Perform(const ExportDriver::Action& action) {
 
 void Export::AwaitResume(Phase phase) const {
   if (controls_.pause == phase) KIWI_LOG(kInfo, "DEBUG SLOTMIGRATION has paused a migration");
-  while (controls_.pause == phase && Undecided()) local_.Never().Pause(5ms);
+  // Unlike other waits, this one applies no entries, so a test can stall the applier meanwhile.
+  while (controls_.pause == phase && Undecided()) runtime::Pause(5ms);
 }
 
 Status Export::Copy() {

@@ -1,0 +1,180 @@
+"""Every node knows whether the archive restores, however it was broken (docs/guides/restore.md).
+
+`make suite NAME=s3` also runs these tests against SeaweedFS.
+"""
+import contextlib
+import os
+import subprocess
+
+import pytest
+
+from testing.cluster import STEADY
+from testing.ctl import ctl, ctl_command, succeeded
+from testing.keys import KEY_FILE, new_key, write_keys
+from testing.object_store import URL, FakeS3, Refusal, SeaweedFS
+from testing.resp import ok
+from testing.server import PROCESS_SECONDS, Server
+from testing.wait import wait_until
+
+ARCHIVE = f"{URL}/archive"
+SECONDS = 90  # A node waits 30 s for a silent archiver.
+
+
+@pytest.fixture(params=["fake", pytest.param("seaweedfs", marks=pytest.mark.soak)])
+def store(request, tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "2")
+    with FakeS3() if request.param == "fake" else SeaweedFS(tmp_path / "seaweedfs") as server:
+        for name, value in server.env.items():
+            monkeypatch.setenv(name, value)
+        yield server
+
+
+class Site:
+    """An encrypted cluster of three nodes, and its archiver."""
+
+    def __init__(self, start_cluster, folder, stack):
+        self.folder, self.stack, self.key = folder, stack, new_key()
+        self.keys = write_keys(folder / "keys", self.key)
+        self.archivers_keys = write_keys(folder / "archivers-keys", self.key)
+        self.cluster = start_cluster(STEADY | {KEY_FILE: self.keys})
+        self.leader = self.cluster.wait_serving()
+        self.set_password("first")
+        (folder / "password").write_text("first")
+        self.write()
+        self.start_archiver()
+        self.await_restore()
+
+    def set_password(self, password):
+        ok(self.leader.command("ACL", "SETUSER", "archiver", "reset", "on", f">{password}", "+@admin", "+raft.status"))
+
+    def start_archiver(self, drill_every="1h"):
+        command = ctl_command("--user", "archiver", "--password-file", self.folder / "password", "archive", ARCHIVE,
+                              "--poll-ms", 20, "--drill-every", drill_every, "--key-file", self.archivers_keys,
+                              node=self.leader)
+        self.archiver = self.stack.enter_context(subprocess.Popen(command))
+        self.stack.callback(self.archiver.kill)
+
+    def restart_archiver(self, drill_every="1h"):
+        self.archiver.kill()
+        self.archiver.wait(PROCESS_SECONDS)
+        self.start_archiver(drill_every)
+
+    def write(self):
+        """Returns a time, in Unix milliseconds, after the write."""
+        ok(self.leader.command("SET", os.urandom(8).hex(), os.urandom(64)))
+        seconds, micros = map(int, self.leader.command("TIME"))
+        return seconds * 1000 + micros // 1000 + 1
+
+    def await_condition(self, name, text=""):
+        def holds(node):
+            conditions = node.conditions()
+            return name in conditions and text in conditions[name]
+        wait_until(f"all nodes report {name}", lambda: all(map(holds, self.cluster.alive())), SECONDS, 0.1)
+        assert ctl("status", node=self.leader).returncode == 3
+
+    def await_restore(self):
+        """Writes until the cluster claims that the archive restores all earlier writes, and checks that claim."""
+        written_ms = self.write()
+
+        def claimed():
+            status = self.leader.status()
+            return status["archive_restores_until_unix_ms"] >= written_ms and status["archive_verified_unix_ms"]
+        wait_until("the archive restores the write", claimed, SECONDS, 0.1)
+        with Server({"restore-from": ARCHIVE, KEY_FILE: self.keys}) as clone:
+            assert clone.command("DEBUG", "DIGEST") == self.leader.command("DEBUG", "DIGEST")
+
+    def await_healthy(self):
+        wait_until("the cluster is healthy", lambda: ctl("status", node=self.leader).returncode == 0, SECONDS, 0.2)
+
+
+@pytest.fixture
+def site(start_cluster, store, tmp_path):
+    with contextlib.ExitStack() as stack:
+        yield Site(start_cluster, tmp_path, stack)
+
+
+def test_reports_cause_no_uploads(site, store):
+    assert f"archive: {ARCHIVE} restores all writes until 2" in succeeded(ctl("status", node=site.leader))
+
+    def await_heartbeat():
+        until_ms = site.leader.status()["archive_restores_until_unix_ms"]
+        wait_until("the archiver reports again",
+                   lambda: site.leader.status()["archive_restores_until_unix_ms"] > until_ms, SECONDS, 0.2)
+        return store.keys()
+    # The leader logs a checksum soon after the last write.
+    wait_until("two reports in a row upload nothing", lambda: store.keys() == await_heartbeat(), SECONDS)
+
+
+@pytest.mark.representative(kind="log-")
+@pytest.mark.parametrize("kind", ["backup-", "log-"])
+def test_a_deleted_object_is_reported_and_followed_by_a_backup(site, store, kind):
+    name = store.keys(f"/{kind}")[-1]
+    stored = store.get(name)
+    store.delete(name)
+    site.await_condition("archive-failed", f"{name} is missing")
+    site.await_restore()
+    store.put(name, stored)
+    site.await_healthy()
+
+
+@pytest.mark.representative(kind="backup-")
+@pytest.mark.parametrize("kind", ["backup-", "log-"])
+@pytest.mark.parametrize("damage", ["flipped", pytest.param("cut", marks=pytest.mark.slow)])
+def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
+    name = store.keys(f"/{kind}")[-1]
+    stored = bytearray(store.get(name))
+    stored[len(stored) // 2] ^= 1
+    store.put(name, bytes(stored if damage == "flipped" else stored[:len(stored) // 2]))
+    wait_until("a drill is due", lambda: site.write() > site.leader.status()["archive_verified_unix_ms"] + 3000, pause=0.5)
+    site.restart_archiver(drill_every="3s")
+    wait_until("the drill fails", lambda: "drill has failed" in site.leader.conditions().get("archive-failed", ""), SECONDS)
+    site.archiver.kill()  # Its next drill would clear the condition.
+    site.await_condition("archive-failed", "the restore drill has failed")
+    site.restart_archiver()
+    site.await_restore()
+    site.await_healthy()
+
+
+def test_a_drill_notices_a_retired_key(site):
+    site.restart_archiver(drill_every="1s")
+    write_keys(site.archivers_keys, new_key())
+    site.await_condition("archive-failed", "the restore drill has failed")
+    write_keys(site.archivers_keys, site.key)
+    site.await_healthy()
+
+
+def test_an_outage_of_the_store_is_reported(site, store):
+    def refuse(request):
+        if request.command == "PUT":
+            raise Refusal(403, "AccessDenied")
+    fake = isinstance(store, FakeS3)
+    if fake:
+        working, store.before = store.before, refuse
+    else:
+        store.kill()
+    written_ms = site.write()
+    site.await_condition("archive-failed", f"cannot archive into {ARCHIVE}")
+    assert site.leader.status()["archive_restores_until_unix_ms"] < written_ms
+    if fake:
+        store.before = working
+    else:
+        store.start()
+    site.await_restore()
+    site.await_healthy()
+
+
+@pytest.mark.slow
+def test_a_dead_archiver_is_reported(site):
+    site.archiver.kill()
+    site.await_condition("archive-behind", ARCHIVE)
+    site.restart_archiver()
+    site.await_restore()
+    site.await_healthy()
+
+
+@pytest.mark.slow
+def test_a_locked_out_archiver_is_reported_and_exits(site):
+    site.set_password("second")
+    assert site.leader.command("CLIENT", "KILL", "USER", "archiver") > 0
+    site.await_condition("archive-behind")
+    assert site.archiver.wait(SECONDS) == 1
