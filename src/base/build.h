@@ -14,10 +14,10 @@ extern const std::string_view kKiwiVersion;
 const std::string& BuildId();
 
 // The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients
-// use them to decide which features are available. kRedisVersion is the Redis version that Valkey
-// itself reports.
-inline constexpr std::string_view kRedisVersion = "7.2.4";
-inline constexpr int kRedisVersionNumber = 0x070204;
+// use them to decide which features are available. Below 7.4, libraries leave out the TTLs of
+// fields.
+inline constexpr std::string_view kRedisVersion = "7.4.0";
+inline constexpr int kRedisVersionNumber = 0x070400;
 inline constexpr std::string_view kServerName = "valkey";
 inline constexpr std::string_view kValkeyVersion = "9.1.0";
 inline constexpr int kValkeyVersionNumber = 0x090100;

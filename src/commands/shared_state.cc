@@ -302,16 +302,55 @@ void ChangeSettings(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void ChangeIndexes(Context& ctx) {
+// The text of an alias begins with this byte, as no definition does.
+constexpr char kAliasMark = '\0';
+
+std::string IndexRecord(std::string_view name) { return std::string(kIndexRecords).append(name); }
+
+void AddIndexRecord(Context& ctx, std::string text) {
   Records& records = ctx.keyspace.records();
-  const std::string record = std::string(kIndexRecords).append(ctx.args[1]);
-  if (ctx.args.size() == 2)
-    return records.Remove(record) ? ctx.reply.Ok() : ctx.reply.Error("Unknown index name");
-  if (records.Find(record) != nullptr) return ctx.reply.Error("Index already exists");
-  if (CountIndexes(records) >= kIndexesMax)
+  const std::string record = IndexRecord(ctx.args[1]);
+  if (records.Find(record) == nullptr && CountIndexes(records) >= kIndexesMax)
     return ctx.reply.Error("ERR there may be at most " + std::to_string(kIndexesMax) + " indexes");
-  records.Set(record, std::string(ctx.args[2]));
+  records.Set(record, std::move(text));
   ctx.reply.Ok();
+}
+
+void DropIndex(Context& ctx) {
+  Records& records = ctx.keyspace.records();
+  const std::string name = ResolveIndexName(records, ctx.args[1]);
+  if (!records.Remove(IndexRecord(name))) return ctx.reply.Error("Unknown index name");
+  for (const SharedIndex& other : CaptureIndexes(records)) {
+    if (TargetOfAlias(other.definition) == name) records.Remove(other.record);
+  }
+  ctx.reply.Ok();
+}
+
+void ChangeAlias(Context& ctx, const Records::Text& present) {
+  Records& records = ctx.keyspace.records();
+  const bool is_alias = present != nullptr && TargetOfAlias(*present);
+  if (ctx.args[3] == "DEL") {
+    if (!is_alias) return ctx.reply.Error("Alias does not exist");
+    records.Remove(IndexRecord(ctx.args[1]));
+    return ctx.reply.Ok();
+  }
+  const Records::Text target = records.Find(IndexRecord(ctx.args[2]));
+  if (target == nullptr || TargetOfAlias(*target))
+    return ctx.reply.Error("Unknown index name (or name is an alias itself)");
+  if (present != nullptr && !is_alias)
+    return ctx.reply.Error("Alias conflicts with an existing index name");
+  if (is_alias && ctx.args[3] == "ADD") return ctx.reply.Error("Alias already exists");
+  AddIndexRecord(ctx, kAliasMark + std::string(ctx.args[2]));
+}
+
+void ChangeIndexes(Context& ctx) {
+  if (ctx.args.size() == 2) return DropIndex(ctx);
+  const Records::Text present = ctx.keyspace.records().Find(IndexRecord(ctx.args[1]));
+  if (ctx.args.size() == 4) return ChangeAlias(ctx, present);
+  if (ctx.args.size() == 3 && present != nullptr) return ctx.reply.Error("Index already exists");
+  if (ctx.args.size() > 4 && (present == nullptr || *present != ctx.args[4]))
+    return ctx.reply.Error("TRYAGAIN the index has changed meanwhile");
+  AddIndexRecord(ctx, std::string(ctx.args[2]));
 }
 
 void RecordConfig(Context& ctx) {
@@ -394,6 +433,15 @@ uint64_t SharedVersion(const Records& records) {
 
 std::string EncodeSharedState(keyspace::Keyspace& keyspace) {
   return kiwi::Encode(CaptureSharedState(keyspace));
+}
+
+std::optional<std::string_view> TargetOfAlias(std::string_view text) {
+  return text.starts_with(kAliasMark) ? std::optional(text.substr(1)) : std::nullopt;
+}
+
+std::string ResolveIndexName(const Records& records, std::string_view name) {
+  const Records::Text text = records.Find(IndexRecord(name));
+  return std::string(text != nullptr ? TargetOfAlias(*text).value_or(name) : name);
 }
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state) {

@@ -50,9 +50,19 @@ std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string sta
 
 // The name prefix of the records that define search indexes. Only src/search interprets their text.
 inline constexpr std::string_view kIndexRecords = "index:";
-// `_index name definition` creates a search index, and `_index name` drops one. The replies are
-// those of FT.CREATE and FT.DROPINDEX.
+// The forms of this write reply like the commands that send them:
+//
+//   _index name definition                 FT.CREATE
+//   _index name                            FT.DROPINDEX, which also drops the index's aliases
+//   _index name definition ALTER previous  FT.ALTER, unless the definition is no longer `previous`
+//   _index alias index (ADD | UPDATE)      FT.ALIASADD and FT.ALIASUPDATE
+//   _index alias "" DEL                    FT.ALIASDEL
 inline constexpr std::string_view kIndexCommand = "_index";
+// An alias is a record among those of the indexes, and counts as one. Returns nullopt for the text
+// of a definition.
+std::optional<std::string_view> TargetOfAlias(std::string_view text);
+// Returns the name of the index for which an alias stands. Returns any other name as it is.
+std::string ResolveIndexName(const keyspace::Records& records, std::string_view name);
 inline constexpr size_t kIndexesMax = 1000;
 // The reply to a user who may not access all keys that an index can cover.
 inline constexpr std::string_view kIndexDeniedError =

@@ -516,6 +516,28 @@ Step Admission::AwaitSlots(Batch& batch, Request& request) {
   return ParkForSlots(batch);
 }
 
+std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
+                                        const WriteThrottle& throttle) const {
+  std::vector<int> positions;
+  const auto delayed = [&](const commands::Command& command, commands::Args args, int db) {
+    positions.clear();
+    return command.Is(commands::kWrite) &&
+           commands::CommandTable::KeyPositions(command, args, &positions) &&
+           std::ranges::any_of(positions, [&](int at) {
+             return throttle.Delays(db, args[static_cast<size_t>(at)]);
+           });
+  };
+  const auto queued_is_delayed = [&](const QueuedCommands::Queued& queued) {
+    return delayed(*queued.command, queued.Args(), queued.db);
+  };
+  const bool waits =
+      request.is_exec()
+          ? std::ranges::any_of(batch.session().multi.queue.commands(), queued_is_delayed)
+          : delayed(*request.command, batch.ArgsOf(request), request.db);
+  if (!waits) return std::nullopt;
+  return batch.Park(runtime::Future<Status>(), node_->runtime().After(2ms));
+}
+
 Step Admission::ParkForSlots(Batch& batch) const {
   // A handover normally takes milliseconds. The limit covers an election in either shard.
   constexpr runtime::Duration kWaitMax = 5s;

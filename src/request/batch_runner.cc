@@ -266,6 +266,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   }
   if (command.Is(commands::kBlocking)) {
     if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
+  } else if (const auto step = path_.admission.Throttle(batch, request)) {
+    return *step;
   }
   if (command.Is(commands::kAwaitsReplicas)) {
     if (const auto step = path_.blocking.AwaitReplicas(batch, request)) return *step;

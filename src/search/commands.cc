@@ -1,4 +1,4 @@
-// FT.CREATE, FT.DROPINDEX, FT.SEARCH, FT.INFO and FT._LIST.
+// The FT commands.
 //
 // All are detached calls (commands/core/detached.h). Inside a transaction or a script they hold all
 // stripes instead, and cannot wait.
@@ -6,12 +6,14 @@
 #include <algorithm>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -26,6 +28,7 @@
 #include "request/internal_write.h"
 #include "request/request_path.h"
 #include "request/thread_state.h"
+#include "search/aggregate/plan.h"
 #include "search/language/request.h"
 #include "search/language/schema.h"
 #include "search/node/catalog.h"
@@ -105,15 +108,20 @@ void FtCreate(Context& ctx) {
       ctx, {std::string(kIndexCommand), std::string(name), search::EncodeDefinition(**schema)});
 }
 
-// Returns null after replying with an error. The call must be detached.
-IndexRef FindIndexToDrop(Context& ctx) {
+// Returns null after replying with an error.
+IndexRef FindIndexToChange(Context& ctx, std::string_view name,
+                           std::string_view unknown = kUnknownIndex) {
+  if (ctx.detached == nullptr) {
+    ctx.reply.Error("ERR this command is not allowed in a transaction or script");
+    return nullptr;
+  }
   // A connection that accepts stale reads must not act on an outdated definition.
   if (!ctx.server->keyspace->CatchUp().ok()) {
     ctx.reply.Error("TRYAGAIN this node reaches no leader, or lags too far behind");
     return nullptr;
   }
-  IndexRef index = ctx.server->search->Find(ctx.args[1]);
-  if (index == nullptr) ctx.reply.Error(kUnknownIndex);
+  IndexRef index = ctx.server->search->Find(name);
+  if (index == nullptr) ctx.reply.Error(unknown);
   return index;
 }
 
@@ -144,14 +152,15 @@ void FtDropIndex(Context& ctx) {
   // redis-py 5 sends an empty argument in place of DD.
   const bool keeps = ctx.args.size() == 2 || (ctx.args.size() == 3 && ctx.args[2].empty());
   if (!keeps && !deletes) return ctx.reply.Error(kSyntaxError);
-  const std::vector<std::string> drop = {std::string(kIndexCommand), std::string(ctx.args[1])};
+  std::vector<std::string> drop = {std::string(kIndexCommand), std::string(ctx.args[1])};
   if (ctx.detached == nullptr) {
     return deletes ? ctx.reply.Error("ERR DD is not allowed in a transaction or script")
                    : ChangeDefinition(ctx, drop);
   }
   if (keeps && ctx.session->user().permissions.unrestricted()) return ChangeDefinition(ctx, drop);
-  const IndexRef index = FindIndexToDrop(ctx);
+  const IndexRef index = FindIndexToChange(ctx, ctx.args[1]);
   if (index == nullptr || !RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyAccess)) return;
+  drop[1] = index->name();  // An alias may move meanwhile.
   if (keeps) return ChangeDefinition(ctx, drop);
   if (!DeleteIndexedKeys(ctx, index)) return;
   const request::WriteResult dropped =
@@ -163,6 +172,69 @@ void FtDropIndex(Context& ctx) {
                   " the documents are deleted, but the index may still exist; repeat the command. "
                   "Dropping the definition failed with: " +
                   std::string(error));
+}
+
+void FtAlter(Context& ctx) {
+  const IndexRef index = FindIndexToChange(ctx, ctx.args[1]);
+  if (index == nullptr || !RequireKeys(ctx, "ft.alter", *index->schema(), kKeyAccess)) return;
+  if (EqualsIgnoreCase(ctx.args[2], "skipinitialscan"))
+    return ctx.reply.Error("SKIPINITIALSCAN is not supported");
+  if (!EqualsIgnoreCase(ctx.args[2], "schema") || !EqualsIgnoreCase(ctx.args[3], "add"))
+    return ctx.reply.Error("Unknown action passed to ALTER SCHEMA");
+  const std::vector<std::string> stored = search::PrintSchema(*index->schema());
+  std::vector<std::string_view> args(stored.begin(), stored.end());
+  args.insert(args.end(), ctx.args.begin() + 4, ctx.args.end());
+  const auto schema = search::ParseSchema(args);
+  if (!schema.ok()) return ctx.reply.Error(schema.status().message());
+  if ((*schema)->fields.size() == index->schema()->fields.size())
+    return ctx.reply.Error("No fields provided");
+  ChangeDefinition(
+      ctx, {std::string(kIndexCommand), index->name(), search::EncodeDefinition(**schema), "ALTER",
+            search::EncodeDefinition(*index->schema())});
+}
+
+// The user must have access to the alias's present index, and to its new one.
+void RequestAliasChange(Context& ctx, std::string_view command, const char* verb) {
+  const std::string_view alias = ctx.args[1];
+  const bool deletes = ctx.args.size() == 2;
+  if (alias.size() > kIndexNameBytesMax)
+    return ctx.reply.Error("ERR an alias may have at most 1024 bytes");
+  const IndexRef index =
+      deletes
+          ? FindIndexToChange(ctx, alias, "Alias does not exist")
+          : FindIndexToChange(ctx, ctx.args[2], "Unknown index name (or name is an alias itself)");
+  if (index == nullptr) return;
+  for (const IndexRef& each : {index, ctx.server->search->Find(alias)}) {
+    if (each != nullptr && !RequireKeys(ctx, command, *each->schema(), kKeyAccess)) return;
+  }
+  ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(alias),
+                         std::string(deletes ? "" : ctx.args[2]), verb});
+}
+
+void FtAliasAdd(Context& ctx) { RequestAliasChange(ctx, "ft.aliasadd", "ADD"); }
+void FtAliasUpdate(Context& ctx) { RequestAliasChange(ctx, "ft.aliasupdate", "UPDATE"); }
+void FtAliasDel(Context& ctx) { RequestAliasChange(ctx, "ft.aliasdel", "DEL"); }
+
+// These settings are constants.
+void FtConfig(Context& ctx) {
+  const std::pair<std::string_view, size_t> settings[] = {
+      {"DEFAULT_DIALECT", search::Syntax().dialect},
+      {"MAXSEARCHRESULTS", search::kResultsEndMax},
+      {"CURSOR_MAX_IDLE", search::CursorOptions().idle_ms},
+      {"TIMEOUT", search::kDefaultTimeoutMs}};
+  if (!EqualsIgnoreCase(ctx.args[1], "get"))
+    return ctx.reply.Error("FT.CONFIG supports only GET; pass DIALECT and TIMEOUT with each query");
+  const auto chosen = [&ctx](const auto& setting) {
+    return ctx.args[2] == "*" || search::Keyword(ctx.args[2]) == setting.first;
+  };
+  const auto count = static_cast<size_t>(std::ranges::count_if(settings, chosen));
+  ctx.reply.resp3() ? ctx.reply.Map(count) : ctx.reply.Array(count);
+  for (const auto& setting : settings) {
+    if (!chosen(setting)) continue;
+    if (!ctx.reply.resp3()) ctx.reply.Array(2);
+    ctx.reply.Bulk(setting.first);
+    ctx.reply.Bulk(std::to_string(setting.second));
+  }
 }
 
 void FtList(Context& ctx) {
@@ -205,26 +277,114 @@ void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
       std::bind_front(ctx.detached->awaited.emplace().Completion(), Status()));
 }
 
+// Returns null after replying with an error.
+IndexRef FindIndexToQuery(Context& ctx, std::string_view command, std::string_view name) {
+  IndexRef index = ctx.server->search->Find(name);
+  if (index == nullptr) ctx.reply.Error(Printable(name, kIndexNameBytesMax) + ": no such index");
+  return index != nullptr && RequireKeys(ctx, command, *index->schema(), kKeyAccess) ? index
+                                                                                     : nullptr;
+}
+
+// The cluster may have become a shard, and given slots away, while a query ran.
+Status CheckHasAllSlots(const search::SlotBits& slots) {
+  return slots.all() ? Status() : Status(StatusCode::kBusy, std::string(kSlotMovingError));
+}
+
 void FtSearch(Context& ctx) {
-  search::Service& service = *ctx.server->search;
-  const IndexRef index = service.Find(ctx.args[1]);
-  if (index == nullptr) {
-    return ctx.reply.Error(std::string(ctx.args[1].substr(0, kIndexNameBytesMax)) +
-                           ": no such index");
-  }
-  if (!RequireKeys(ctx, "ft.search", *index->schema(), kKeyAccess)) return;
+  const IndexRef index = FindIndexToQuery(ctx, "ft.search", ctx.args[1]);
+  if (index == nullptr) return;
   const Result<search::Request> request =
       search::ParseRequest(index->schema(), ctx.args.subspan(2));
   if (!request.ok()) return ctx.reply.Error(request.status().message());
   if (auto* const shards = ShardsOf(ctx)) return shards->Search(ctx, index, *request);
-  RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) {
-    const Result<search::Answer> answer = service.Search(*index, *request, options);
-    // The cluster may have become a shard, and given slots away, while the query ran.
-    if (answer.ok() && !answer->slots.all())
-      return Status(StatusCode::kBusy, std::string(kSlotMovingError));
-    if (answer.ok()) search::ReplyAnswer(*request, *answer, ctx.reply);
-    return answer.status();
+  RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const auto answers,
+                          ctx.server->search->Search(*index, {&*request, 1}, options));
+    KIWI_RETURN_IF_ERROR(CheckHasAllSlots(answers[0].slots));
+    search::ReplyAnswer(*request, answers[0], ctx.reply);
+    return {};
   });
+}
+
+void FtExplain(Context& ctx) {
+  const IndexRef index = FindIndexToQuery(ctx, "ft.explain", ctx.args[1]);
+  if (index == nullptr) return;
+  const Result<search::Request> request =
+      search::ParseRequest(index->schema(), ctx.args.subspan(2));
+  if (!request.ok()) return ctx.reply.Error(request.status().message());
+  ctx.reply.Bulk(search::Explain(*index->schema(), request->query));
+}
+
+void ReplyCursorPage(const search::CursorPage& page, resp::ReplyWriter& reply) {
+  reply.Array(2);
+  search::ReplyTable(page.table, reply);
+  reply.Integer(static_cast<int64_t>(page.id));
+}
+
+shards::ShardId OwnShard(const Context& ctx) {
+  return ShardsOf(ctx) != nullptr ? ShardsOf(ctx)->shard() : shards::kNoShard;
+}
+
+void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
+  const int64_t begin_ns =
+      ctx.detached != nullptr ? ctx.detached->since_ns : SystemClock().MonotonicNs();
+  const IndexRef index = FindIndexToQuery(ctx, command, ctx.args[1]);
+  if (index == nullptr) return;
+  const Result<search::Plan> plan = search::ParsePlan(kind, index->schema(), ctx.args.subspan(2));
+  if (!plan.ok()) return ctx.reply.Error(plan.status().message());
+  const auto reply = [&](search::Table table) {
+    if (kind == search::PlanKind::kTagValues) return search::ReplyTagValues(table, ctx.reply);
+    if (kind == search::PlanKind::kHybrid)
+      return search::ReplyHybrid(
+          table, static_cast<double>(SystemClock().MonotonicNs() - begin_ns) / kNsPerMs, ctx.reply);
+    if (!plan->cursor) return search::ReplyTable(table, ctx.reply);
+    const Result<search::CursorPage> page = ctx.server->search->cursors().Open(
+        std::move(table), {ctx.session->id(), begin_ns}, {ctx.session->user().name, index->name()},
+        *plan->cursor, OwnShard(ctx));
+    page.ok() ? ReplyCursorPage(*page, ctx.reply) : ctx.reply.Error(page.status().message());
+  };
+  if (auto* const shards = ShardsOf(ctx)) {
+    if (std::optional<search::Table> table = shards->Aggregate(ctx, index, kind, *plan))
+      reply(*std::move(table));
+    return;
+  }
+  RunQuery(ctx, index, plan->searches[0].timeout_ms,
+           [&](const search::QueryOptions& options) -> Status {
+             search::SlotBits slots;
+             KIWI_ASSIGN_OR_RETURN(search::Table table,
+                                   ctx.server->search->Aggregate(*index, *plan, options, &slots));
+             KIWI_RETURN_IF_ERROR(CheckHasAllSlots(slots));
+             reply(std::move(table));
+             return {};
+           });
+}
+
+void FtAggregate(Context& ctx) { RunPlan(ctx, "ft.aggregate", search::PlanKind::kAggregate); }
+void FtHybrid(Context& ctx) { RunPlan(ctx, "ft.hybrid", search::PlanKind::kHybrid); }
+void FtTagVals(Context& ctx) { RunPlan(ctx, "ft.tagvals", search::PlanKind::kTagValues); }
+
+void FtCursor(Context& ctx) {
+  if (ctx.detached == nullptr)
+    return ctx.reply.Error("ERR a transaction or script cannot use a cursor");
+  ArgParser parser(ctx.args, 1);
+  search::CursorRequest request{.owner = {}, .deletes = parser.Eat("del")};
+  parser.Require(request.deletes || parser.Eat("read"), "Unknown subcommand");
+  const std::string_view name = parser.Next();
+  request.id = static_cast<uint64_t>(parser.IntAtLeast(0, "Bad cursor ID"));
+  if (!request.deletes && parser.Eat("count", 1))
+    request.count = static_cast<uint64_t>(parser.IntAtLeast(0, "Bad value for COUNT"));
+  parser.Require(parser.done());
+  if (!parser.Check(ctx)) return;
+  const IndexRef index = FindIndexToQuery(ctx, "ft.cursor", name);
+  if (index == nullptr) return;
+  request.owner = {ctx.session->user().name, index->name()};
+  const bool foreign =
+      ShardsOf(ctx) != nullptr && !search::Cursors::BelongsTo(request.id, OwnShard(ctx));
+  const search::CursorPage page = foreign ? ShardsOf(ctx)->ReadForeignCursor(request)
+                                          : ctx.server->search->cursors().Read(request);
+  if (!page.conclusive)
+    return ctx.reply.Error(request.deletes ? "Cursor does not exist" : "Cursor not found");
+  request.deletes ? ctx.reply.Ok() : ReplyCursorPage(page, ctx.reply);
 }
 
 void FtInfo(Context& ctx) {
@@ -251,6 +411,31 @@ constexpr CommandSpec kSearchCommands[] = {
     Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(N) where N is the number of indexes", "Lists the search indexes."},
          kQueryTraits),
+    Spec("ft.aggregate", FtAggregate, -3, kReadOnly | kAllStripes, kNoKeys,
+         {"index query [VERBATIM] [ADDSCORES] [LOAD (* | count (field [AS name])...)] "
+          "[GROUPBY count [property...] [REDUCE function count [argument...] [AS name]]...] "
+          "[APPLY expression AS name] [FILTER expression] [SORTBY count (property [ASC | DESC])... "
+          "[MAX count]] "
+          "[LIMIT offset count] [WITHCURSOR [COUNT count] [MAXIDLE milliseconds]] "
+          "[PARAMS count (name value)...] [TIMEOUT milliseconds] [DIALECT dialect]",
+          "8.0.0", "O(N) where N is the number of matching documents",
+          "Groups, sorts and transforms the documents that match a query."},
+         kQueryTraits),
+    Spec("ft.aliasadd", FtAliasAdd, 3, kWrite | kAllStripes, kNoKeys,
+         {"alias index", "8.0.0", "O(1)", "Gives a search index another name."}, kDefinitionTraits),
+    Spec("ft.aliasdel", FtAliasDel, 2, kWrite | kAllStripes, kNoKeys,
+         {"alias", "8.0.0", "O(1)", "Removes an alias of a search index."}, kDefinitionTraits),
+    Spec("ft.aliasupdate", FtAliasUpdate, 3, kWrite | kAllStripes, kNoKeys,
+         {"alias index", "8.0.0", "O(1)",
+          "Creates an alias, or moves it to another index atomically."},
+         kDefinitionTraits),
+    Spec("ft.alter", FtAlter, -6, kWrite | kDenyOom | kAllStripes, kNoKeys,
+         {"index SCHEMA ADD (field [AS name] (TAG | NUMERIC | GEO | TEXT | VECTOR) [option...])...",
+          "8.0.0", "O(N) where N is the number of keys, in the background",
+          "Adds fields to a search index, and builds it again."},
+         kDefinitionTraits),
+    Spec("ft.config", FtConfig, -3, kReadOnly, kNoKeys,
+         {"GET (option | *)", "8.0.0", "O(1)", "Returns the defaults and limits of queries."}),
     Spec("ft.create", FtCreate, -5, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
           "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "
@@ -258,10 +443,27 @@ constexpr CommandSpec kSearchCommands[] = {
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Creates a search index over hashes or JSON documents."},
          kDefinitionTraits),
+    Spec("ft.cursor", FtCursor, -4, kReadOnly | kAllStripes, kNoKeys,
+         {"(READ | DEL) index cursor [COUNT count]", "8.0.0",
+          "O(N) where N is the size of the reply",
+          "Returns the next rows of an aggregation, or deletes its cursor. Any node answers."},
+         kQueryTraits),
     Spec("ft.dropindex", FtDropIndex, -2, kWrite | kAllStripes, kNoKeys,
          {"index [DD]", "8.0.0", "O(1), or with DD O(N) where N is the number of keys",
           "Removes a search index, and with DD also its documents."},
          kDefinitionTraits),
+    Spec("ft.explain", FtExplain, -3, kReadOnly | kAllStripes, kNoKeys,
+         {"index query [PARAMS count (name value)...] [DIALECT dialect]", "8.0.0",
+          "O(N) where N is the size of the query", "Shows how a query is parsed."},
+         kQueryTraits),
+    Spec("ft.hybrid", FtHybrid, -7, kReadOnly | kAllStripes, kNoKeys,
+         {"index SEARCH query [YIELD_SCORE_AS name] VSIM field vector [(KNN | RANGE) count "
+          "option...] [FILTER query] "
+          "[YIELD_SCORE_AS name] [COMBINE (RRF | LINEAR) count option...] [step...]",
+          "8.4.0", "O(N) where N is the number of matching documents",
+          "Fuses the rankings of a text search and a vector search. The steps are those of "
+          "FT.AGGREGATE."},
+         kQueryTraits),
     Spec("ft.info", FtInfo, 2, kReadOnly | kAllStripes, kNoKeys,
          {"index", "8.0.0", "O(N) where N is the number of documents",
           "Returns the definition and the state of a search index."},
@@ -269,9 +471,17 @@ constexpr CommandSpec kSearchCommands[] = {
     Spec("ft.search", FtSearch, -3, kReadOnly | kAllStripes, kNoKeys,
          {"index query [NOCONTENT] [VERBATIM] [WITHSCORES] [WITHSORTKEYS] [SCORER scorer] "
           "[RETURN count (field [AS name])...] [SORTBY field [ASC | DESC]] [LIMIT offset count] "
+          "[FILTER field min max] [GEOFILTER field longitude latitude radius unit] [INKEYS count "
+          "key...] "
+          "[INFIELDS count field...] [SLOP slop] [INORDER] [LANGUAGE language] [HIGHLIGHT [FIELDS "
+          "count field...] [TAGS open close]] "
           "[PARAMS count (name value)...] [TIMEOUT milliseconds] [DIALECT dialect]",
           "8.0.0", "O(N) where N is the number of documents that the query's parts match",
           "Returns the documents that match a query."},
+         kQueryTraits),
+    Spec("ft.tagvals", FtTagVals, 3, kReadOnly | kAllStripes, kNoKeys,
+         {"index field", "8.0.0", "O(N) where N is the number of documents",
+          "Returns the distinct values of a TAG field."},
          kQueryTraits),
     Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -5,
          kWrite | kInternal | kAllStripes, kNoKeys,

@@ -150,7 +150,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                  &path.recorder, &peer_calls, datadir::PlaceOf(options.engine).log_path,
                  [this](metrics::Report& out) { AddStats(out); }),
       apply_dispatcher(&engine->node(), &loops, &channel),
-      search(&engine->keyspace(), &path.access, &engine->node().runtime(), engine->disk().path()),
+      search(&engine->keyspace(), &path.access, &path.admission, &peer_calls,
+             &engine->node().runtime(), engine->disk().path()),
       debug(local_node()),
       reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {

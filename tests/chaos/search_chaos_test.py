@@ -1,7 +1,7 @@
 """Transactions move tokens between documents while a nemesis injects faults. A query must find each token exactly once.
 
 Each move raises the token's serial number. A query must not find a lower number than was acknowledged, or than another
-query had found, before it began.
+query had found, before it began. Each document that holds a token has a share of 1, so the SUM of the shares never changes.
 """
 import collections
 import json
@@ -23,7 +23,7 @@ from testing.wait import join_all, wait_until
 pytestmark = pytest.mark.probed
 
 TOKENS = {"hashes": range(0, 4), "documents": range(4, 8)}
-CREATE = ("FT.CREATE hashes ON HASH PREFIX 1 doc: SCHEMA holds TAG serial NUMERIC",
+CREATE = ("FT.CREATE hashes ON HASH PREFIX 1 doc: SCHEMA holds TAG serial NUMERIC share NUMERIC",
           "FT.CREATE documents ON JSON PREFIX 1 doc: SCHEMA $.holds AS holds TAG $.serial AS serial NUMERIC")
 DOCUMENTS = 5  # A token moves around among this many.
 READERS = 4
@@ -42,9 +42,10 @@ def holder(token, serial):
 
 
 def put(token, serial, holds):
+    fields = {"holds": holds, "serial": serial, "share": int(holds != "nothing")}
     if token in TOKENS["hashes"]:
-        return "HSET", holder(token, serial), "holds", holds, "serial", serial
-    return "JSON.SET", holder(token, serial), "$", json.dumps({"holds": holds, "serial": serial})
+        return "HSET", holder(token, serial), *(word for field in fields.items() for word in field)
+    return "JSON.SET", holder(token, serial), "$", json.dumps(fields)
 
 
 class SearchRun:
@@ -113,12 +114,20 @@ class SearchRun:
         index = chance.choice(list(TOKENS))
         tokens = chance.choice((TOKENS[index], [chance.choice(TOKENS[index])]))
         least = dict(self.known)
-        reply = client.command("FT.SEARCH", index, "@holds:{%s}" % "|".join(f"t{token}" for token in tokens),
-                               "RETURN", 2, "holds", "serial")
+        # The shares of the hashes come from their index, and those of JSON from the documents.
+        load = ("LOAD", 3, "$.share", "AS", "share") if index == "documents" else ()
+        sums = chance.random() < 0.3
+        reply = client.command(*(
+            ("FT.AGGREGATE", index, "*", *load, "GROUPBY", 0, "REDUCE", "SUM", 1, "@share", "AS", "sum") if sums else
+            ("FT.SEARCH", index, "@holds:{%s}" % "|".join(f"t{token}" for token in tokens), "RETURN", 2, "holds", "serial")))
         if isinstance(reply, RespError):
             if not reply.startswith(REFUSALS):
                 self.wrong.append(reply)
             return reply
+        if sums:
+            if reply != [1, [b"sum", b"%d" % len(TOKENS[index])]]:
+                self.wrong.append(f"the sum of {index} is {reply}")
+            return None
         found = sorted((fields.get(b"holds", b"").decode(), key.decode(), int(fields.get(b"serial", -1)))
                        for key, fields in zip(reply[1::2], map(pairs, reply[2::2])))
         if reply[0] == len(found) == len(tokens) and all(

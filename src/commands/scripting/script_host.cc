@@ -51,7 +51,7 @@ bool AsksForVersion(const Command& command, Args args) {
 }
 void ReplyVersion(resp::ReplyWriter& reply) {
   static_assert(
-      kRedisVersion == "7.2.4" && kValkeyVersion == "9.1.0",
+      kRedisVersion == "7.4.0" && kValkeyVersion == "9.1.0",
       "scripts see the versions, here and in redis_lib.cc, so a change needs a feature level");
   reply.Verbatim(
       fmt::format("# Server\r\nredis_version:{}\r\nserver_name:{}\r\nvalkey_version:{}\r\n\r\n# "

@@ -172,6 +172,8 @@ bool ParseGetArgs(Args args, json::Format* format, FunctionRef<void(std::string_
   while (parser.More()) {
     if (const auto field = parser.Eat(kOptions)) {
       format->** field = parser.Next();
+    } else if (parser.Eat("format", 1)) {
+      parser.Require(parser.Eat("string"));  // The other formats expand JSON into RESP3.
     } else if (!parser.Eat("noescape")) {
       on_path(parser.Next());
     }

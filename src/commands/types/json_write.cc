@@ -205,7 +205,8 @@ Status JsonMset(JsonWrite& write) {
       KIWI_RETURN_IF_ERROR(
           AddSetChanges(*draft.root, args[i + 1], value, JsonCondition::kAlways, meter, patch));
       KIWI_RETURN_IF_ERROR(write.Plan(patch));
-      if (patch.change_count() == 0) continue;
+      if (patch.change_count() == 0)
+        return JsonError("ERR a path cannot be set, because its parent does not exist");
       meter.Release(draft.block.size());
       if (!meter.Spend(json::WorkOfCopy(patch.new_size())) || !meter.Hold(patch.new_size()))
         return meter.status();

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/numbers.h"
 #include "keyspace/json/value.h"
 
 namespace kiwi::json {
@@ -157,12 +158,37 @@ class Packer {
   int depth_ = 0;
 };
 
+// Returns the text with ".0" after each integer that needs more than 64 bits.
+std::string WidenIntegers(std::string_view text) {
+  std::string widened;
+  bool in_string = false;
+  while (!text.empty()) {
+    size_t size = in_string && text[0] == '\\' ? 2 : 1;
+    if (text[0] == '"') in_string = !in_string;
+    if (!in_string) size = std::max<size_t>(1, text.find_first_not_of("+-.0123456789Ee"));
+    const std::string_view token = text.substr(0, size);
+    text.remove_prefix(token.size());
+    widened += token;
+    int64_t negative = 0;
+    uint64_t positive = 0;
+    if (!in_string && token.size() >= 20 && token.find_first_of(".Ee") == std::string_view::npos &&
+        !ParseInt64(token, &negative) && !ParseUint64(token, &positive))
+      widened += ".0";
+  }
+  return widened;
+}
+
 Result<int> ParseWith(simdjson::dom::parser& parser, std::string_view text, Meter& meter,
                       std::string* out) {
   // Newer versions of simdjson skip a byte order mark, and older ones refuse it.
   if (text.empty() || text.starts_with("\xef\xbb\xbf")) return ErrorOf(text);
   simdjson::dom::element root;
-  const simdjson::error_code error = parser.parse(text.data(), text.size()).get(root);
+  simdjson::error_code error = parser.parse(text.data(), text.size()).get(root);
+  if (error != simdjson::SUCCESS && error != simdjson::MEMALLOC) {
+    const std::string widened = WidenIntegers(text);
+    if (widened.size() != text.size())
+      error = parser.parse(widened.data(), widened.size()).get(root);
+  }
   // Another node may have the memory, so this must not look like an invalid text.
   KIWI_CHECK(error != simdjson::MEMALLOC, "out of memory");
   if (error != simdjson::SUCCESS) return ErrorOf(text);

@@ -139,10 +139,7 @@ class PathParser {
     if (Eat("*")) return true;
     selector.kind = Selector::Kind::kName;
     selector.name = EatWhile(IsNameChar);
-    if (selector.name.empty()) return Fail("a name, '*' or '['");
-    // RFC 9535 forbids "$.1", which could mean the name or the index.
-    return legacy_ || !std::ranges::all_of(selector.name, IsPathDigit) ||
-           Fail("[1] for an index, or ['1'] for a name that consists of digits");
+    return !selector.name.empty() || Fail("a name, '*' or '['");
   }
 
   bool ParseBracket(Segment* segment) {

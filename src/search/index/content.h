@@ -2,15 +2,20 @@
 // take a copy of the document, and need no lock.
 #pragma once
 
+#include <bitset>
 #include <cstddef>
 #include <span>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
+#include "base/hash.h"
 #include "base/status.h"
 #include "keyspace/json/value.h"
 #include "keyspace/types/hash_value.h"
+#include "search/index/evaluate.h"
 #include "search/index/hits.h"
 #include "search/index/stop_check.h"
 #include "search/language/request.h"
@@ -19,6 +24,26 @@ namespace kiwi::search {
 
 // Names and values, in the order of the reply.
 using Content = std::vector<std::pair<std::string, std::string>>;
+
+// The result of a search.
+struct Answer {
+  size_t total = 0;
+  std::vector<Hit> hits = {};
+  std::vector<Content> contents = {};  // Indexed by Hit::origin. Empty for NOCONTENT.
+  std::bitset<kSlotCount> slots = {};  // The slots that this shard served at the query's moment.
+};
+
+// The matches of a search in one segment, for an aggregation.
+struct MatchedSegment {
+  const Segment& segment;
+  const Bitmap& docs;
+  const Statistics& statistics;
+  FunctionRef<Status(std::string_view key, Content* content)> read_content;
+};
+
+// The form in which shards exchange content. DecodeContent checks untrusted bytes.
+std::string EncodeContent(const Content& content);
+[[nodiscard]] bool DecodeContent(std::string_view in, Content* content);
 
 inline constexpr size_t kContentBytesMax = size_t{512} << 20;
 

@@ -3,7 +3,6 @@
 #include <cmath>
 #include <cstddef>
 #include <cstdint>
-#include <cstring>
 #include <limits>
 #include <optional>
 #include <span>
@@ -12,7 +11,9 @@
 #include <vector>
 
 #include "base/coding.h"
+#include "base/hash.h"
 #include "base/numbers.h"
+#include "base/random.h"
 #include "base/text.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/path.h"
@@ -61,7 +62,7 @@ class ValueCopier {
         KIWI_RETURN_IF_ERROR(AddJson(match.value, /*in_array=*/false, &floats));
       }
       if (meter_.exhausted()) return TooExpensive();
-      if (!floats.empty()) KIWI_RETURN_IF_ERROR(AddText(BytesOf<float>(floats)));
+      if (!floats.empty()) KIWI_RETURN_IF_ERROR(AddVector(floats));
     }
     return {};
   }
@@ -80,6 +81,10 @@ class ValueCopier {
     return {};
   }
   Status AppendNumbers(std::span<const double> numbers) { return Append(BytesOf(numbers)); }
+
+  Status AddVector(std::span<const float> vector) {
+    return vector.size() == field().vector.dimensions ? Append(BytesOf(vector)) : Invalid();
+  }
 
   // Adds a value in the form that it has in a hash.
   Status AddText(std::string_view text) {
@@ -101,13 +106,7 @@ class ValueCopier {
         return valid ? AppendNumbers(numbers) : Invalid();
       }
       case FieldType::kVector:
-        if (text.size() != field().vector.dimensions * sizeof(float)) return Invalid();
-        for (size_t at = 0; at < text.size(); at += sizeof(float)) {
-          float x = 0;
-          std::memcpy(&x, text.data() + at, sizeof(x));
-          if (!std::isfinite(x)) return Invalid();
-        }
-        return Append(text);
+        return DecodeVector(field().vector, text, &vector_) ? AddVector(vector_) : Invalid();
       default:
         return Append(text);
     }
@@ -123,7 +122,7 @@ class ValueCopier {
       for (const json::Value element : value.elements()) {
         KIWI_RETURN_IF_ERROR(AddJson(element, /*in_array=*/true, &own));
       }
-      return own.empty() ? Status() : AddText(BytesOf<float>(own));
+      return own.empty() ? Status() : AddVector(own);
     }
     if (value.is_number() && type == FieldType::kNumeric) {
       const double number = value.number();
@@ -148,9 +147,15 @@ class ValueCopier {
   const size_t bytes_max_;
   json::Meter meter_{kCopyWorkMax, kIndexedBytesMax};
   size_t position_ = 0;  // The field that is being copied.
+  std::vector<float> vector_;
 };
 
 }  // namespace
+
+Digest Document::digest() const {
+  static const Digest seeds = {EntropySeed(), EntropySeed()};
+  return {Hash64(values, seeds[0]), Hash64(values, seeds[1])};
+}
 
 void Document::ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const {
   std::string_view rest = values;
@@ -167,8 +172,8 @@ bool IsCovered(const Schema& schema, const keyspace::Object& object) {
 Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object,
                               int64_t now_ms) {
   if (object.key().size() > kIndexedBytesMax) return Refusal("The key is too long to be indexed");
-  Document document{std::string(object.key()), object.Slot(), DueMs(object, now_ms), {}};
-  document.outlives_due = document.due_ms != object.ends_at_ms();
+  Document document{std::string(object.key()), object.Slot(), {DueMs(object, now_ms)}, {}};
+  document.due.outlived = document.due.at_ms != object.ends_at_ms();
   ValueCopier copier(schema, &document.values, kIndexedBytesMax - document.key.size());
   KIWI_RETURN_IF_ERROR(schema.on_json ? copier.CopyJson(keyspace::JsonOf(object))
                                       : copier.CopyHash(object, now_ms));

@@ -1,6 +1,7 @@
 // Copies the indexed values out of a key, so that they can be analysed without a lock.
 #pragma once
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <string>
@@ -9,6 +10,7 @@
 #include "base/function_ref.h"
 #include "base/status.h"
 #include "keyspace/object.h"
+#include "search/index/expiries.h"
 #include "search/language/schema.h"
 
 namespace kiwi::search {
@@ -16,7 +18,12 @@ namespace kiwi::search {
 // A document with more bytes in its key and its indexed values is not indexed.
 inline constexpr size_t kIndexedBytesMax = size_t{8} << 20;
 
+// Documents with the same digest have the same values. Clients cannot choose a collision, because
+// the hash is keyed anew in each process.
+using Digest = std::array<uint64_t, 2>;
+
 struct Document {
+  Digest digest() const;
   size_t memory_bytes() const { return sizeof(Document) + key.size() + values.size(); }
   // Visits the values in the order of the schema. A number is a double, a location its latitude and
   // longitude, and a vector its floats.
@@ -24,10 +31,8 @@ struct Document {
 
   std::string key;
   uint16_t slot = 0;
-  // The time from which this copy is out of date, because the key or one of its fields expires.
-  int64_t due_ms = keyspace::kNoExpiry;
-  std::string values;         // Encoded.
-  bool outlives_due = false;  // Only some fields of a hash expire at due_ms.
+  Due due;
+  std::string values;  // Encoded.
 };
 
 // Returns true if the object has the type and a prefix of the index.
@@ -39,7 +44,7 @@ bool IsCovered(const Schema& schema, const keyspace::Object& object);
 // No later step can fail because of a document.
 Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object, int64_t now_ms);
 
-// Returns Document::due_ms. A document that could not be copied may also change at that time.
+// Returns Due::at_ms. A document that could not be copied may also change at that time.
 int64_t DueMs(const keyspace::Object& object, int64_t now_ms);
 
 }  // namespace kiwi::search

@@ -24,9 +24,17 @@ namespace {
 
 constexpr double kNoValue = std::numeric_limits<double>::quiet_NaN();
 
-bool NeedsScores(const Request& request) {
-  return request.query.scored_clauses > 0 && request.depth() > 0 &&
-         (request.with_scores || (!request.sort && !request.query.nearest));
+// Returns true if all matches have the same score, because that comes from a single tag which they
+// all have, and documents without words have the same length.
+bool ScoresAreEqual(const Request& request) {
+  const Clause& filter = request.query.filter;
+  const auto is_scored = [](const Clause& clause) {
+    return clause.scored >= 0 && clause.kind == Clause::Kind::kTerm;
+  };
+  return request.query.scored_clauses == 1 &&
+         (is_scored(filter) ||
+          (filter.kind == Clause::Kind::kAnd && std::ranges::any_of(filter.children, is_scored))) &&
+         std::ranges::count(request.schema->fields, FieldType::kText, &Field::type) == 0;
 }
 
 void CountMatches(const Clause& clause, const SegmentView& view, Matcher& matcher, StopCheck& stop,
@@ -93,8 +101,9 @@ class Scorer {
           double& frequency = tallies_[places_[doc]].frequency;
           if (frequency == 0) found.push_back(doc);
           const auto ends_varint = [](char c) { return (c & 0x80) == 0; };
-          frequency +=
-              field_weight * static_cast<double>(std::ranges::count_if(positions, ends_varint));
+          const auto occurrences =
+              index.has_positions ? std::ranges::count_if(positions, ends_varint) : 1;
+          frequency += field_weight * static_cast<double>(occurrences);
         });
       });
     }
@@ -209,7 +218,8 @@ class Ranker {
 
  private:
   double DistanceOf(DocId doc) {
-    const std::optional<float> distance = matcher_.DistanceOf(*request_.query.distance, doc);
+    const std::optional<float> distance =
+        matcher_.DistanceOf(request_.query.distances[0].range, doc);
     return distance ? *distance : kNoValue;
   }
 
@@ -241,7 +251,7 @@ class Ranker {
     // A search visits about 20 * ef * size / count nodes, each at a quarter of a scan's cost.
     const size_t ef = std::max(request_.query.nearest->ef_runtime, depth);
     if (view_.graphs == nullptr || 5 * ef * segment_.size() / count_ > count_) return false;
-    const Clause& target = *request_.query.distance;
+    const Clause& target = request_.query.distances[0].range;
     const std::vector<DocId>& entry_docs = segment_.field(target.fields[0]).entry_docs;
     const auto is_match = [&](uint32_t entry) { return matches_.Has(entry_docs[entry]); };
     std::vector<DocId> docs;
@@ -264,7 +274,8 @@ class Ranker {
     hit.key = segment_.key(doc);
     hit.doc = doc;
     if (scorer_) hit.score = scorer_->score(doc);
-    if (request_.query.distance) hit.distance = matcher_.DistanceOf(*request_.query.distance, doc);
+    if (!request_.query.distances.empty())
+      hit.distance = matcher_.DistanceOf(request_.query.distances[0].range, doc);
     if (!request_.sort) return hit;
     if (!request_.sort->field) {
       if (hit.distance) hit.sort_key = double{*hit.distance};
@@ -290,6 +301,24 @@ class Ranker {
 };
 
 }  // namespace
+
+bool NeedsScores(const Request& request) {
+  if (request.query.scored_clauses == 0 || request.with_scores)
+    return request.query.scored_clauses != 0;
+  return request.depth() > 0 && !request.sort && !request.query.nearest && !ScoresAreEqual(request);
+}
+
+std::vector<double> ScoreAll(const Request& request, const Segment& segment,
+                             const Statistics& statistics, const Bitmap& matches, StopCheck& stop) {
+  std::vector<double> scores;
+  if (!NeedsScores(request)) return scores;
+  const Scorer scorer(request, segment, statistics, matches, stop);
+  matches.ForEach([&](DocId doc) {
+    scores.push_back(scorer.score(doc));
+    return true;
+  });
+  return scores;
+}
 
 Result<Statistics> GatherStatistics(const Request& request, std::span<const SegmentView> views,
                                     StopCheck& stop) {
@@ -343,7 +372,8 @@ Result<Matches> Evaluate(const Request& request, const SegmentView& view,
   const Query& query = request.query;
   Bitmap docs = Matcher(*request.schema, *view.segment, stop).Match(query.filter);
   if (view.dead != nullptr) docs.Subtract(*view.dead);
-  if (query.nearest) docs.Intersect(view.segment->field(query.distance->fields[0]).present);
+  if (query.nearest)
+    docs.Intersect(view.segment->field(query.distances[0].range.fields[0]).present);
   const size_t count = docs.Count();
   std::vector<Hit> hits;
   if (count > 0 && depth > 0 && !stop.stopped()) {

@@ -28,6 +28,7 @@ struct Statistics {
   std::vector<uint64_t> matches;  // The matching documents, for each Clause::scored.
 };
 
+bool NeedsScores(const Request& request);
 // Returns at once if the request needs no scores. Fails only if it is stopped.
 Result<Statistics> GatherStatistics(const Request& request, std::span<const SegmentView> views,
                                     StopCheck& stop);
@@ -41,6 +42,7 @@ class Matches {
   // Removes a document, if it is a match, in constant time.
   void Mask(DocId doc);
   size_t count() const { return count_; }
+  const Bitmap& docs() const { return docs_; }
 
   // Removes the masked hits from the ranking, and returns true if it has the best n matches, or
   // all. Otherwise evaluate again, with a greater depth or more dead documents.
@@ -67,5 +69,10 @@ class Matches {
 // Finds all live matches, and ranks the best `depth` of them. Fails only if it is stopped.
 Result<Matches> Evaluate(const Request& request, const SegmentView& view,
                          const Statistics& statistics, size_t depth, StopCheck& stop);
+
+// Returns the score of each match in the order of their numbers, or nothing if the request needs no
+// scores. The result is incomplete once `stop` has fired.
+std::vector<double> ScoreAll(const Request& request, const Segment& segment,
+                             const Statistics& statistics, const Bitmap& matches, StopCheck& stop);
 
 }  // namespace kiwi::search

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/earth.h"
+#include "base/glob.h"
 #include "search/index/distance.h"
 #include "search/language/text.h"
 
@@ -58,7 +59,53 @@ std::pair<size_t, size_t> EntriesBetween(const FieldIndex& index, double min, do
   return {begin - index.numbers.begin(), end - index.numbers.begin()};
 }
 
+// Tests terms against a clause with a pattern, which is any clause about text but kTerm.
+class TermPattern {
+ public:
+  explicit TermPattern(const Clause& clause)
+      : clause_(clause),
+        fuzzy_(clause.kind == Clause::Kind::kFuzzy ? std::string_view(clause.text) : "",
+               static_cast<size_t>(clause.edits)) {}
+
+  bool Matches(std::string_view term, StopCheck& stop) {
+    const std::string& text = clause_.text;
+    switch (clause_.kind) {
+      case Clause::Kind::kPrefix:
+        return term.starts_with(text);
+      case Clause::Kind::kSuffix:
+        return term.ends_with(text);
+      case Clause::Kind::kFuzzy:
+        return fuzzy_.Matches(term, stop);
+      case Clause::Kind::kWildcard:
+        return stop.Spend(term.size() * text.size() / 4) && GlobMatch(text, term);
+      default:  // Unlike string_view::find, memmem takes linear time.
+        return memmem(term.data(), term.size(), text.data(), text.size()) != nullptr;
+    }
+  }
+
+ private:
+  const Clause& clause_;
+  FuzzyWord fuzzy_;
+};
+
+bool HasWords(const Schema& schema, const Clause& clause) {
+  if (clause.kind == Clause::Kind::kNot || clause.kind == Clause::Kind::kOptional) return false;
+  if (clause.scored >= 0)
+    return !clause.fields.empty() && schema.fields[clause.fields[0]].type == FieldType::kText;
+  const auto has_words = [&schema](const Clause& child) { return HasWords(schema, child); };
+  return clause.kind == Clause::Kind::kOr ? std::ranges::all_of(clause.children, has_words)
+                                          : std::ranges::any_of(clause.children, has_words);
+}
+
 }  // namespace
+
+bool MatchesWord(const Schema& schema, const Clause& clause, size_t field, std::string_view word,
+                 StopCheck& stop) {
+  if (clause.kind != Clause::Kind::kTerm) return TermPattern(clause).Matches(word, stop);
+  if (clause.stem.empty() || schema.fields[field].no_stem) return word == clause.text;
+  return word == clause.text || word == clause.stem ||
+         (stop.Spend(256) && Stem(schema.language, word) == clause.stem);
+}
 
 Bitmap Matcher::Match(const Clause& clause) {
   if (clause.kind == Clause::Kind::kAnd) return Intersection(clause);
@@ -94,6 +141,11 @@ void Matcher::AddMatches(const Clause& clause, Bitmap* out) {
       return add_all_but(Match(clause.children[0]));
     case kMissing:
       return add_all_but(segment_.field(clause.fields[0]).present);
+    case kKeys:
+      for (const Clause& key : clause.children) {
+        if (const auto doc = segment_.Find(key.text); stop_.Spend(64) && doc) out->Add(*doc);
+      }
+      return;
     case kPhrase:
       return AddPhrase(clause, out);
     case kRange:
@@ -111,6 +163,7 @@ void Matcher::AddMatches(const Clause& clause, Bitmap* out) {
     case kSuffix:
     case kInfix:
     case kFuzzy:
+    case kWildcard:
       for (const size_t field : clause.fields) {
         ForEachTerm(clause, field, [&](size_t term) { AddTerm(segment_.field(field), term, out); });
       }
@@ -122,7 +175,75 @@ Bitmap Matcher::Intersection(const Clause& clause) {
   for (size_t i = 1; i < clause.children.size() && SpendPass(); ++i) {
     Narrow(clause.children[i], &matches);
   }
+  if (clause.kind == Clause::Kind::kAnd && (clause.slop || clause.in_order))
+    NarrowByDistance(clause, &matches);
   return matches;
+}
+
+void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, std::vector<WordPlace>* places) {
+  if (!HasWords(schema_, clause)) return;
+  for (const Clause& inner : clause.children) FindPlaces(inner, docs, places);
+  for (const size_t field : clause.fields) {
+    const FieldIndex& index = segment_.field(field);
+    ForEachTerm(clause, field, [&](size_t term) {
+      if (!stop_.Spend(8 * index.postings[term].size())) return;
+      index.ForEachPosting(term, [&](DocId doc, std::string_view positions) {
+        uint64_t position = uint64_t{field} << 40;
+        for (const char* at = positions.data();
+             docs.Has(doc) && at != positions.data() + positions.size();)
+          places->emplace_back(doc, position += TakeTrustedVarint(&at));
+      });
+    });
+  }
+}
+
+// Takes one child at a time, so that the memory does not grow with their number. A window is a span
+// of positions with a word of each child so far. Only the narrowest ones can lead to a match.
+void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
+  struct Window {
+    DocId doc;
+    uint64_t first;
+    uint64_t last;
+    auto operator<=>(const Window&) const = default;
+  };
+  const auto has_words = [this](const Clause& child) { return HasWords(schema_, child); };
+  const auto words = static_cast<uint64_t>(std::ranges::count_if(all.children, has_words));
+  if (words < 2) return;
+  const uint64_t span_max = all.slop ? *all.slop + words - 1 : UINT64_MAX;
+  std::optional<std::vector<Window>> windows;
+  for (const Clause& child : all.children) {
+    if (!has_words(child)) continue;
+    std::vector<WordPlace> places;
+    FindPlaces(child, *docs, &places);
+    if (stop_.stopped()) return;
+    std::ranges::sort(places);
+    std::vector<Window> next;
+    const auto keep = [&](const Window& window) {
+      if (window.last - window.first <= span_max) next.push_back(window);
+    };
+    if (!windows) {
+      for (const auto& [doc, position] : places) keep({doc, position, position});
+      windows = std::move(next);
+      continue;
+    }
+    for (const auto& [doc, first, last] : *windows) {
+      const auto after =
+          std::ranges::lower_bound(places, WordPlace(doc, all.in_order ? last + 1 : first));
+      if (after != places.end() && after->first == doc)
+        keep({doc, first, std::max(last, after->second)});
+      if (!all.in_order && after != places.begin() && after[-1].first == doc)
+        keep({doc, after[-1].second, last});
+      if (!stop_.Spend(64)) return;
+    }
+    // Of the windows that begin at one position, the shortest suffices.
+    std::ranges::sort(next);
+    const auto repeated =
+        std::ranges::unique(next, {}, [](const Window& w) { return std::pair(w.doc, w.first); });
+    next.erase(repeated.begin(), repeated.end());
+    windows = std::move(next);
+  }
+  *docs = Bitmap(segment_.size());
+  for (const Window& window : windows.value_or(std::vector<Window>())) docs->Add(window.doc);
 }
 
 void Matcher::Narrow(const Clause& clause, Bitmap* docs) {
@@ -161,7 +282,9 @@ void Matcher::ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(s
       if (term) visit(*term);
       return;
     }
-    // The word itself is the stem, or else in the table of stems.
+    // The word itself is the stem, or else in the table of stems, unless LANGUAGE has made its
+    // stem.
+    if (term && text != clause.stem && Stem(schema_.language, text) != clause.stem) visit(*term);
     if (const std::optional<size_t> stem = index.terms.Find(clause.stem)) visit(*stem);
     for (size_t i = index.stems.LowerBound(clause.stem);
          i < index.stems.size() && index.stems[i] == clause.stem; ++i) {
@@ -170,18 +293,14 @@ void Matcher::ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(s
     return;
   }
 
-  FuzzyWord fuzzy(clause.kind == kFuzzy ? std::string_view(text) : "",
-                  static_cast<size_t>(clause.edits));
+  TermPattern pattern(clause);
   for (size_t i = clause.kind == kPrefix ? index.terms.LowerBound(text) : 0;
        i < index.terms.size() && stop_.Spend(4 + index.terms[i].size() / 8); ++i) {
-    const std::string_view term = index.terms[i];
-    if (clause.kind == kPrefix && !term.starts_with(text)) return;
-    if (clause.kind == kSuffix && !term.ends_with(text)) continue;
-    if (clause.kind == kFuzzy && !fuzzy.Matches(term, stop_)) continue;
-    // Unlike string_view::find, memmem takes linear time.
-    if (clause.kind == kInfix && !memmem(term.data(), term.size(), text.data(), text.size()))
-      continue;
-    visit(i);
+    if (pattern.Matches(index.terms[i], stop_)) {
+      visit(i);
+    } else if (clause.kind == kPrefix) {
+      return;
+    }
   }
 }
 

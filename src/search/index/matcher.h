@@ -1,8 +1,12 @@
-// Finds the documents of one segment that match a clause. Only search/index uses it.
+// Finds the documents of one segment that match a clause.
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <optional>
+#include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/function_ref.h"
 #include "search/index/bitmap.h"
@@ -13,6 +17,11 @@
 #include "search/language/schema.h"
 
 namespace kiwi::search {
+
+// Returns true if a clause about text matches a word of the field. It is the slow equivalent of
+// Matcher::ForEachTerm.
+bool MatchesWord(const Schema& schema, const Clause& clause, size_t field, std::string_view word,
+                 StopCheck& stop);
 
 // Results include dead documents, and are incomplete once `stop` has fired.
 class Matcher {
@@ -28,12 +37,19 @@ class Matcher {
   std::optional<float> DistanceOf(const Clause& range, DocId doc);
 
  private:
+  // A document and a position. Each field has its own range of positions, far from the others.
+  using WordPlace = std::pair<DocId, uint64_t>;
+
   void AddMatches(const Clause& clause, Bitmap* out);
   Bitmap Intersection(const Clause& clause);
   // Removes the documents that do not match. Tests them one by one if that is cheaper than Match.
   void Narrow(const Clause& clause, Bitmap* docs);
   void AddTerm(const FieldIndex& index, size_t term, Bitmap* out);
   void AddPhrase(const Clause& phrase, Bitmap* out);
+  // Removes the documents in which the children's words are too far apart, or out of order.
+  void NarrowByDistance(const Clause& all, Bitmap* docs);
+  // Appends the places of the clause's words in `docs`.
+  void FindPlaces(const Clause& clause, const Bitmap& docs, std::vector<WordPlace>* places);
   void AddRange(const Clause& range, Bitmap* out);
   void AddRadius(const Clause& circle, Bitmap* out);
   // Charges for a pass over a bitmap.

@@ -507,19 +507,20 @@ Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
     builders.emplace_back(schema, field, sorted.size(), stop);
 
   Segment segment;
+  std::vector<Due> dues;
   for (DocId doc = 0; doc < sorted.size(); ++doc) {
     uint32_t words = 0;
     sorted[doc]->ForEachValue(
         [&](size_t field, std::string_view value) { words += builders[field].Add(doc, value); });
     KIWI_RETURN_IF_ERROR(stop.status());
-    segment.AddDocument(sorted[doc]->key, sorted[doc]->slot, sorted[doc]->due_ms,
-                        sorted[doc]->outlives_due, words);
+    segment.AddDocument(sorted[doc]->key, sorted[doc]->slot, sorted[doc]->digest(), words);
+    dues.push_back(sorted[doc]->due);
   }
   for (FieldBuilder& builder : builders) {
     segment.fields_.push_back(std::move(builder).Build());
     KIWI_RETURN_IF_ERROR(stop.status());
   }
-  return std::move(segment).Finish(schema, stop);
+  return std::move(segment).Finish(schema, std::move(dues), stop);
 }
 
 Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
@@ -532,6 +533,7 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
     new_docs.emplace_back(part.segment->size(), kDropped);
   }
   Segment segment;
+  std::vector<Due> dues;
   std::vector<PartItem> origins;
   MergeStrings(keys, stop, [&](std::string_view key, std::span<const PartItem> places) {
     for (const auto [part, doc] : places) {
@@ -539,8 +541,9 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
       const Segment& old = *parts[part].segment;
       new_docs[part][doc] = static_cast<DocId>(origins.size());
       origins.push_back({part, doc});
-      segment.AddDocument(key, old.slot(doc), old.due_ms(doc), old.outlives_due(doc),
-                          old.words(doc));
+      segment.AddDocument(key, old.slot(doc), old.digest(doc), old.words(doc));
+      dues.push_back(
+          (parts[part].expiries != nullptr ? *parts[part].expiries : old.expiries_).Of(doc));
     }
   });
   for (size_t i = 0; i < schema.fields.size(); ++i) {
@@ -552,26 +555,24 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
         FieldMerger(schema.fields[i], std::move(fields), origins, new_docs, stop).Merge());
   }
   KIWI_RETURN_IF_ERROR(stop.status());
-  return std::move(segment).Finish(schema, stop);
+  return std::move(segment).Finish(schema, std::move(dues), stop);
 }
 
-void Segment::AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, bool outlives_due,
+void Segment::AddDocument(std::string_view key, uint16_t slot, const Digest& digest,
                           uint32_t words) {
-  if (due_ms != keyspace::kNoExpiry) due_order_.push_back(static_cast<DocId>(size()));
   keys_.Add(key);
   slots_.push_back(slot);
-  due_ms_.push_back(due_ms);
-  outlives_due_.push_back(outlives_due);
+  digests_.push_back(digest);
   words_.push_back(words);
   total_words_ += words;
 }
 
-Result<std::shared_ptr<const Segment>> Segment::Finish(const Schema& schema, StopCheck& stop) && {
-  std::ranges::sort(due_order_, {}, [&](DocId doc) { return due_ms_[doc]; });
-  if (due_order_.empty()) due_ms_.clear();
+Result<std::shared_ptr<const Segment>> Segment::Finish(const Schema& schema, std::vector<Due> dues,
+                                                       StopCheck& stop) && {
+  expiries_ = Expiries(std::move(dues));
   if (total_words_ == 0) words_.clear();
-  memory_bytes_ = sizeof(Segment) + keys_.Shrink() + ShrinkVector(slots_) + ShrinkVector(due_ms_) +
-                  ShrinkVector(due_order_) + ShrinkVector(words_) + ShrinkVector(fields_);
+  memory_bytes_ = sizeof(Segment) + keys_.Shrink() + ShrinkVector(slots_) + ShrinkVector(digests_) +
+                  expiries_.memory_bytes() + ShrinkVector(words_) + ShrinkVector(fields_);
   for (size_t i = 0; i < fields_.size(); ++i) {
     const Field& field = schema.fields[i];
     FieldIndex& index = fields_[i];
@@ -587,10 +588,5 @@ Result<std::shared_ptr<const Segment>> Segment::Finish(const Schema& schema, Sto
 }
 
 std::optional<DocId> Segment::Find(std::string_view key) const { return keys_.Find(key); }
-
-std::span<const DocId> Segment::DueAt(int64_t now_ms) const {
-  return {due_order_.begin(), std::ranges::partition_point(
-                                  due_order_, [&](DocId doc) { return due_ms_[doc] <= now_ms; })};
-}
 
 }  // namespace kiwi::search

@@ -24,8 +24,9 @@ class Segment;
 // A segment as one view sees it. It owns nothing.
 struct SegmentView {
   const Segment* segment = nullptr;
-  const Bitmap* dead = nullptr;    // The documents to ignore, or null for none.
-  const Graphs* graphs = nullptr;  // Null if vectors are to be scanned.
+  const Bitmap* dead = nullptr;        // The documents to ignore, or null for none.
+  const Graphs* graphs = nullptr;      // Null if vectors are to be scanned.
+  const Expiries* expiries = nullptr;  // Null for those of the segment.
 };
 
 // Documents are numbered from 0, in the order of their keys. All functions that take a schema or a
@@ -46,19 +47,16 @@ class Segment {
   std::optional<DocId> Find(std::string_view key) const;
   std::string_view key(DocId doc) const { return keys_[doc]; }
   uint16_t slot(DocId doc) const { return slots_[doc]; }
-  // See Document::due_ms.
-  int64_t due_ms(DocId doc) const { return due_ms_.empty() ? keyspace::kNoExpiry : due_ms_[doc]; }
-  bool outlives_due(DocId doc) const { return outlives_due_[doc]; }
-  // Returns the documents whose due_ms has passed at `now_ms`, earliest first, in logarithmic time.
-  // The result for a later time begins with the result for an earlier one.
-  std::span<const DocId> DueAt(int64_t now_ms) const;
+  const Digest& digest(DocId doc) const { return digests_[doc]; }
+  // Returns the times as of the segment's creation. A view may have newer ones.
+  const Expiries& expiries() const { return expiries_; }
 
   size_t memory_bytes() const { return memory_bytes_; }
   // These sum over all fields, and include dead documents. They are for FT.INFO.
   size_t term_count() const { return term_count_; }
   size_t record_count() const { return record_count_; }
 
-  // --- for search/index only ---
+  // --- for search/index and search/aggregate only ---
 
   const FieldIndex& field(size_t position) const { return fields_[position]; }
   // These count the indexed words of all TEXT fields.
@@ -67,15 +65,14 @@ class Segment {
 
  private:
   Segment() = default;
-  void AddDocument(std::string_view key, uint16_t slot, int64_t due_ms, bool outlives_due,
-                   uint32_t words);
-  Result<std::shared_ptr<const Segment>> Finish(const Schema& schema, StopCheck& stop) &&;
+  void AddDocument(std::string_view key, uint16_t slot, const Digest& digest, uint32_t words);
+  Result<std::shared_ptr<const Segment>> Finish(const Schema& schema, std::vector<Due> dues,
+                                                StopCheck& stop) &&;
 
   Strings keys_;
   std::vector<uint16_t> slots_;
-  std::vector<int64_t> due_ms_;  // Empty if no document expires.
-  std::vector<bool> outlives_due_;
-  std::vector<DocId> due_order_;
+  std::vector<Digest> digests_;
+  Expiries expiries_;
   std::vector<uint32_t> words_;  // Empty if no document has a word.
   std::vector<FieldIndex> fields_;
   uint64_t total_words_ = 0;

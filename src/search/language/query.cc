@@ -1,4 +1,5 @@
-// The grammar, in which any punctuation that it does not name separates words:
+// The grammar of the dialects 2 to 4, in which any punctuation that it does not name separates
+// words:
 //
 //   query        = union ["=>" "[" "KNN" k "@" field "$" name {option value} "]" [attributes]]
 //   union        = intersection {"|" intersection}
@@ -7,8 +8,12 @@
 //   primary      = "(" union ")" | "@" field {"|" field} ":" (unary | "'" union "'")
 //                | "@" field operator number
 //                | "ismissing(@" field ")" | "{" tag {"|" tag} "}" | "[" ... "]" | '"' words '"'
-//                | "%" word "%" | ["*"] word ["*"] | "*"
+//                | "%" word "%" | "w'" pattern "'" | ["*"] word ["*"] | "*"
 //   attributes   = "=>" "{" "$" name ":" value {";" "$" name ":" value} "}"
+//
+// Dialect 1 has the same primaries, but other precedences. A run of plain words is one operand, "|"
+// binds more tightly than an intersection, and "@field:" covers a union. "-" and "~" extend over
+// all that follows and binds more tightly than they do (see Precedence).
 //
 // A stop word parses to kNone, which the clauses around it drop.
 #include "search/language/query.h"
@@ -17,7 +22,6 @@
 #include <cmath>
 #include <cstddef>
 #include <cstdint>
-#include <cstring>
 #include <limits>
 #include <optional>
 #include <span>
@@ -63,6 +67,19 @@ double NextInwards(double bound, double inwards) {
                           : std::nextafter(bound, inwards);
 }
 
+// Ranges come last, because they are cheaper once other clauses have narrowed the matches.
+Clause Intersect(Clause all, const Syntax& syntax) {
+  std::ranges::stable_sort(all.children, {}, [](const Clause& child) {
+    return std::pair(child.kind == Kind::kVectorRange, child.kind == Kind::kRange);
+  });
+  all.slop = syntax.slop;
+  all.in_order = syntax.in_order;
+  return Simplify(std::move(all));
+}
+
+// In dialect 1, an operator's operand continues over a token of a higher precedence.
+enum class Precedence : uint8_t { kEnd, kTilde, kQuote, kMinus, kWord, kField, kAnd, kOr };
+
 Kind KindOfPattern(bool star_before, bool star_after) {
   if (star_before) return star_after ? Kind::kInfix : Kind::kSuffix;
   return star_after ? Kind::kPrefix : Kind::kTerm;
@@ -72,9 +89,8 @@ Kind KindOfPattern(bool star_before, bool star_after) {
 // end, and the clauses that are returned have no meaning.
 class QueryParser {
  public:
-  QueryParser(const Schema& schema, std::string_view text, const Parameters& parameters,
-              bool verbatim)
-      : schema_(schema), text_(text), rest_(text), parameters_(parameters), verbatim_(verbatim) {}
+  QueryParser(const Schema& schema, std::string_view text, const Syntax& syntax)
+      : schema_(schema), text_(text), rest_(text), syntax_(syntax) {}
 
   Result<Query> Parse() {
     Charge(text_.size());
@@ -161,8 +177,8 @@ class QueryParser {
   // Reads the name after a "$", and returns the parameter's value.
   std::string_view Parameter() {
     const std::string name = Name();
-    const auto found = parameters_.find(name);
-    if (found == parameters_.end()) {
+    const auto found = syntax_.parameters.find(name);
+    if (found == syntax_.parameters.end()) {
       Fail(Refusal("No such parameter `{}`", name));
       return {};
     }
@@ -242,6 +258,7 @@ class QueryParser {
   // --- groups ---
 
   Clause Union(const Scope& scope, int depth) {
+    if (syntax_.dialect == 1) return Extend(scope, depth, Precedence::kEnd);
     Clause any{.kind = Kind::kOr};
     do {
       Clause all{.kind = Kind::kAnd};
@@ -249,26 +266,67 @@ class QueryParser {
         all.children.push_back(Unary(scope, depth));
         SkipSeparators();
       } while (!rest_.empty() && !AtAnyOf("|)="));
-      // Ranges come last, because they are cheaper once other clauses have narrowed the matches.
-      std::ranges::stable_sort(all.children, {}, [](const Clause& child) {
-        return std::pair(child.kind == Kind::kVectorRange, child.kind == Kind::kRange);
-      });
-      any.children.push_back(Simplify(std::move(all)));
+      any.children.push_back(Intersect(std::move(all), syntax_));
     } while (Take("|"));
     return Simplify(std::move(any));
+  }
+
+  Precedence NextPrecedence() {
+    SkipSeparators();
+    if (rest_.empty() || AtAnyOf(")=")) return Precedence::kEnd;
+    if (AtAnyOf("|")) return Precedence::kOr;
+    if (AtAnyOf("@")) return Precedence::kField;
+    if (AtAnyOf("-")) return Precedence::kMinus;
+    if (AtAnyOf("\"")) return Precedence::kQuote;
+    return AtAnyOf("~") ? Precedence::kTilde : Precedence::kWord;
+  }
+
+  // Parses the operand of an operator of dialect 1.
+  Clause Extend(const Scope& scope, int depth, Precedence binding) {
+    Clause any{.kind = Kind::kOr};
+    do {
+      any.children.push_back(Unary(scope, depth));
+    } while (NextPrecedence() == Precedence::kOr && Take("|"));
+    Clause all{.kind = Kind::kAnd};
+    all.children.push_back(Simplify(std::move(any)));
+    while (NextPrecedence() > binding)
+      all.children.push_back(Extend(scope, depth, Precedence::kAnd));
+    return Intersect(std::move(all), syntax_);
+  }
+
+  Clause Operand(const Scope& scope, int depth, Precedence binding) {
+    return syntax_.dialect == 1 ? Extend(scope, depth + 1, binding) : Unary(scope, depth + 1);
   }
 
   Clause Unary(const Scope& scope, int depth) {
     if (depth > kQueryDepthMax) Fail(Refusal("A query is limited to {} levels", kQueryDepthMax));
     CountClause();
     SkipSeparators();
-    if (Take("-")) return Wrap(Kind::kNot, Unary(scope, depth + 1));
-    if (Take("~")) return Wrap(Kind::kOptional, Unary(scope, depth + 1));
-    Clause clause = Primary(scope, depth);
+    if (Take("-")) return Wrap(Kind::kNot, Operand(scope, depth, Precedence::kMinus));
+    if (Take("~")) return Wrap(Kind::kOptional, Operand(scope, depth, Precedence::kTilde));
+    Clause clause = syntax_.dialect == 1 && AtPlainWord() ? Words(scope) : Primary(scope, depth);
     while (TakeAttributesStart()) {
       Attributes([&](const std::string& name) { ClauseAttribute(name, &clause); });
     }
     return clause;
+  }
+
+  bool AtPlainWord() {
+    if (!AtWord() || rest_.starts_with("w'") || Keyword(rest_.substr(0, 10)) == "ISMISSING(")
+      return false;
+    std::string_view after = rest_;
+    std::string word;
+    TakeWord(&after, &word);
+    return !after.starts_with('*');
+  }
+
+  Clause Words(const Scope& scope) {
+    Clause all{.kind = Kind::kAnd};
+    for (; AtPlainWord(); SkipSeparators()) {
+      if (!all.children.empty()) CountClause();
+      all.children.push_back(Term(scope));
+    }
+    return Intersect(std::move(all), syntax_);
   }
 
   Clause Primary(const Scope& scope, int depth) {
@@ -283,15 +341,42 @@ class QueryParser {
     if (Take("\"")) return Phrase(scope);
     if (TakeKeyword("ISMISSING(")) return Missing();
     if (AtAnyOf("%")) return Fuzzy(scope);
-    if (rest_.starts_with("w'")) Fail(Unsupported("The wildcard pattern w'...'"));
+    if (TakeAdjacent("w'")) return TextClause(Kind::kWildcard, scope, Pattern(/*lower=*/true));
+    return Term(scope);
+  }
 
+  Clause Term(const Scope& scope) {
     const bool star_before = Take("*");
     if (star_before && !AtWord() && !AtAnyOf("$")) return {.kind = Kind::kAll};
     std::string word = Word();
     const Kind kind = KindOfPattern(star_before, TakeAdjacent("*"));
     Clause clause = TextClause(kind, scope, std::move(word));
-    if (clause.kind == Kind::kTerm && !verbatim_) clause.stem = Stem(schema_.language, clause.text);
+    if (clause.kind == Kind::kTerm && !syntax_.verbatim)
+      clause.stem =
+          Stem(syntax_.language.empty() ? schema_.language : syntax_.language, clause.text);
     return clause;
+  }
+
+  // Reads the rest of w'...', in which only "*", "?" and the backslash are special.
+  std::string Pattern(bool lower) {
+    constexpr size_t kPatternBytesMax = 1024;
+    std::string_view text;
+    if (TakeAdjacent("$")) {
+      text = Parameter();
+      Expect("'");
+    } else {
+      text = Quoted('\'');
+    }
+    if (text.size() > kPatternBytesMax)
+      Fail(Refusal("A wildcard pattern is limited to {} bytes", kPatternBytesMax));
+    std::string pattern;
+    for (size_t i = 0; i < std::min(text.size(), kPatternBytesMax); ++i) {
+      if (text[i] == '[') pattern.push_back('\\');
+      if (text[i] == '\\' && i + 1 < text.size()) pattern.push_back(text[i++]);
+      pattern.push_back(text[i]);
+    }
+    if (lower) ToLowerCase(&pattern);
+    return pattern;
   }
 
   Clause Fielded(int depth) {
@@ -302,7 +387,10 @@ class QueryParser {
       if (std::ranges::find(scope, field) == scope.end()) scope.push_back(field);
     } while (TakeAdjacent("|"));
     if (!Take(":")) return Comparison(scope);
-    return Take("'") ? QuotedGroup(scope, depth + 1) : Unary(scope, depth + 1);
+    if (Take("'")) return QuotedGroup(scope, depth + 1);
+    // Tags and ranges belong to their field, and end the operand in every dialect.
+    if (AtAnyOf("{[")) return Unary(scope, depth + 1);
+    return Operand(scope, depth, Precedence::kField);
   }
 
   // Redis OM writes @field:'some words', and expects all words in that field, in any order.
@@ -332,11 +420,14 @@ class QueryParser {
 
   Clause TextClause(Kind kind, const Scope& scope, std::string word) {
     if (kind == Kind::kTerm && schema_.IsStopword(word)) return {};
-    Clause clause{.kind = kind, .fields = scope, .text = std::move(word)};
+    Clause clause{.kind = kind, .text = std::move(word)};
     for (const uint16_t field : scope) CheckField(field, FieldType::kText);
-    for (size_t i = 0; scope.empty() && i < schema_.fields.size(); ++i) {
-      if (schema_.fields[i].type != FieldType::kText) continue;
-      clause.fields.push_back(static_cast<uint16_t>(i));
+    for (size_t i = 0; i < schema_.fields.size(); ++i) {
+      const auto admits = [i](const Scope& fields) {
+        return fields.empty() || std::ranges::count(fields, i) != 0;
+      };
+      if (schema_.fields[i].type == FieldType::kText && admits(scope) && admits(syntax_.fields))
+        clause.fields.push_back(static_cast<uint16_t>(i));
     }
     if (clause.text.empty()) CheckEmptyIsIndexed(clause.fields);
     clause.scored = static_cast<int>(query_.scored_clauses++);
@@ -372,12 +463,17 @@ class QueryParser {
     Clause any{.kind = Kind::kOr};
     do {
       CountClause();
+      Clause& tag = any.children.emplace_back(Clause{.kind = Kind::kWildcard, .fields = scope});
+      tag.scored = static_cast<int>(query_.scored_clauses++);
+      if (Take("w'")) {
+        tag.text = Pattern(/*lower=*/!field.case_sensitive);
+        continue;
+      }
       const bool star_before = Take("*");
-      std::string tag = Tag();
-      const Kind kind = KindOfPattern(star_before, Take("*"));
-      if (!field.case_sensitive) ToLowerCase(&tag);
-      if (tag.empty()) CheckEmptyIsIndexed(scope);
-      any.children.push_back({.kind = kind, .fields = scope, .text = std::move(tag)});
+      tag.text = Tag();
+      tag.kind = KindOfPattern(star_before, Take("*"));
+      if (!field.case_sensitive) ToLowerCase(&tag.text);
+      if (tag.text.empty()) CheckEmptyIsIndexed(scope);
     } while (Take("|"));
     Expect("}");
     return Simplify(std::move(any));
@@ -386,7 +482,6 @@ class QueryParser {
   // Unlike RediSearch, this accepts any unescaped punctuation that is not ambiguous.
   std::string Tag() {
     if (Take("$")) return std::string(Parameter());
-    if (rest_.starts_with("w'")) Fail(Unsupported("The wildcard pattern w'...'"));
     const std::string_view quote = rest_.substr(0, AtAnyOf("\"'") ? 1 : 0);
     const bool quoted = !quote.empty();
     rest_.remove_prefix(quote.size());
@@ -473,18 +568,16 @@ class QueryParser {
   std::vector<float> Vector(const Field& field) {
     Expect("$");
     const std::string_view blob = Parameter();
-    std::vector<float> vector(field.vector.dimensions);
-    if (blob.size() != vector.size() * sizeof(float)) {
+    if (blob.size() != field.vector.blob_bytes()) {
       Fail(
           Refusal("Error parsing vector similarity query: query vector blob size ({}) does not "
                   "match index's expected size ({}).",
-                  blob.size(), vector.size() * sizeof(float)));
+                  blob.size(), field.vector.blob_bytes()));
     }
     if (!error_.ok()) return {};
-    std::memcpy(vector.data(), blob.data(), blob.size());
-    if (!std::ranges::all_of(vector, [](float x) { return std::isfinite(x); })) {
+    std::vector<float> vector;
+    if (!DecodeVector(field.vector, blob, &vector))
       Fail(Refusal("Error parsing vector similarity query: the vector is not finite"));
-    }
     if (field.vector.metric == Metric::kCosine) Normalize(vector);
     return vector;
   }
@@ -492,10 +585,11 @@ class QueryParser {
   void ParseNearest() {
     Expect("[");
     if (!TakeKeyword("KNN")) FailSyntax();
-    const size_t k = Count(kResultsMax);
+    const size_t k = Count(kNeighboursMax);
     Expect("@");
     const uint16_t position = FieldName();
     const Field& field = OnlyField({position}, FieldType::kVector);
+    if (!query_.distances.empty()) Fail(Unsupported("A second distance beside that of KNN"));
     YieldDistance({.kind = Kind::kVectorRange,
                    .fields = {position},
                    .radius = kUnbounded,
@@ -504,7 +598,7 @@ class QueryParser {
     query_.nearest = {.k = k, .ef_runtime = field.vector.ef_runtime};
     const auto option = [&](const std::string& name) {
       if (name == "AS" || name == "YIELD_DISTANCE_AS") {
-        query_.distance_name = Value();
+        query_.distances.back().name = Value();
       } else if (name == "EF_RUNTIME") {
         query_.nearest->ef_runtime = Count(kEfRuntimeMax);
       } else if (name == "EPSILON" || name == "HYBRID_POLICY" || name == "BATCH_SIZE") {
@@ -518,9 +612,10 @@ class QueryParser {
   }
 
   void YieldDistance(Clause range, std::string name) {
-    if (query_.distance) Fail(Unsupported("More than one distance in a query"));
-    query_.distance = std::move(range);
-    query_.distance_name = std::move(name);
+    constexpr size_t kDistancesMax = 32;
+    if (query_.distances.size() == kDistancesMax)
+      Fail(Refusal("A query is limited to {} distances", kDistancesMax));
+    query_.distances.push_back({std::move(range), std::move(name)});
   }
 
   bool TakeAttributesStart() {
@@ -544,6 +639,13 @@ class QueryParser {
   void ClauseAttribute(const std::string& name, Clause* clause) {
     if (name == "WEIGHT") {
       clause->weight = Number(0, kWeightMax);
+    } else if (name == "SLOP") {
+      const double slop = Number(-1, UINT32_MAX);
+      clause->slop = slop < 0 ? std::nullopt : std::optional(static_cast<uint32_t>(slop));
+    } else if (name == "INORDER") {
+      const std::string value = Keyword(Value());
+      clause->in_order = value == "TRUE" || value == "1";
+      if (!clause->in_order && value != "FALSE" && value != "0") FailAt("Invalid value", value);
     } else if (clause->kind == Kind::kVectorRange && name == "YIELD_DISTANCE_AS") {
       YieldDistance(*clause, Value());
     } else if (clause->kind == Kind::kVectorRange && name == "EPSILON") {
@@ -556,15 +658,47 @@ class QueryParser {
   const Schema& schema_;
   const std::string_view text_;
   std::string_view rest_;
-  const Parameters& parameters_;
-  const bool verbatim_;
+  const Syntax& syntax_;
   Query query_;
   Status error_;
   size_t bytes_ = 0;
   size_t clauses_ = 0;
 };
 
+void ExplainClause(const Schema& schema, const Clause& clause, size_t depth, std::string* out) {
+  constexpr std::string_view kKindNames[] = {
+      "<WILDCARD>", "<empty>", "INTERSECT", "UNION",  "NOT",       "OPTIONAL",
+      "EXACT",      "TERM",    "PREFIX",    "SUFFIX", "INFIX",     "FUZZY",
+      "WILDCARD",   "NUMERIC", "GEO",       "VECTOR", "ISMISSING", "IDS"};
+  // The indentation and the fields would multiply the size of a query.
+  if (out->size() > kQueryBytesMax) return;
+  const std::string indent(2 * depth, ' ');
+  std::string line = indent;
+  for (const uint16_t field : clause.fields)
+    line.append(line.size() == indent.size() ? "@" : "|").append(schema.fields[field].name);
+  line.append(clause.fields.empty() ? "" : ":")
+      .append(kKindNames[static_cast<size_t>(clause.kind)]);
+  if (!clause.text.empty()) line += "{" + clause.text + "}";
+  if (clause.kind == Kind::kRange) line += fmt::format(" [{} {}]", clause.min, clause.max);
+  if (clause.children.empty() || clause.kind == Kind::kKeys) return void(*out += line + "\n");
+  *out += line + " {\n";
+  for (const Clause& child : clause.children) ExplainClause(schema, child, depth + 1, out);
+  *out += indent + "}\n";
+}
+
 }  // namespace
+
+std::string QuoteField(std::string_view name) {
+  std::string quoted = "@";
+  for (const char c : name) quoted.append(IsWordByte(c) ? "" : "\\").push_back(c);
+  return quoted;
+}
+
+std::string Explain(const Schema& schema, const Query& query) {
+  std::string text = query.nearest ? fmt::format("VECTOR K={} {{\n", query.nearest->k) : "";
+  ExplainClause(schema, query.filter, query.nearest ? 1 : 0, &text);
+  return query.nearest ? text + "}\n" : text;
+}
 
 void Normalize(std::span<float> vector) {
   double squares = 0;
@@ -574,9 +708,8 @@ void Normalize(std::span<float> vector) {
   for (float& x : vector) x = static_cast<float>(x / length);
 }
 
-Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Parameters& parameters,
-                         bool verbatim) {
-  return QueryParser(schema, text, parameters, verbatim).Parse();
+Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Syntax& syntax) {
+  return QueryParser(schema, text, syntax).Parse();
 }
 
 }  // namespace kiwi::search

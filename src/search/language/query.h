@@ -1,4 +1,4 @@
-// The query language of FT.SEARCH, in the grammar of RediSearch's dialect 2.
+// The query language of FT.SEARCH and FT.AGGREGATE, in the grammars of RediSearch's dialects.
 #pragma once
 
 #include <cstddef>
@@ -15,10 +15,10 @@
 
 namespace kiwi::search {
 
-inline constexpr int kQueryDepthMax = 64;
+inline constexpr int kQueryDepthMax = 256;
 inline constexpr size_t kQueryClausesMax = 65'536;
 inline constexpr size_t kQueryBytesMax = size_t{16} << 20;  // Counts each use of a parameter.
-inline constexpr size_t kResultsMax = 10'000;  // Bounds the count of LIMIT, and KNN's k.
+inline constexpr size_t kNeighboursMax = 10'000;            // Bounds KNN's k.
 
 using Parameters = std::map<std::string_view, std::string_view>;
 
@@ -38,11 +38,13 @@ struct Clause {
     kSuffix,
     kInfix,
     kFuzzy,
+    kWildcard,  // `text` is a pattern for GlobMatch.
     // These concern one field.
     kRange,
     kRadius,
     kVectorRange,
     kMissing,
+    kKeys,  // The texts of its children are the keys of the matching documents.
   };
 
   Kind kind = Kind::kNone;
@@ -53,7 +55,11 @@ struct Clause {
   std::string text = {};  // Normalized as the terms of `fields` are.
   std::string stem = {};  // For kTerm: words with this stem match too, unless it is empty.
   int edits = 0;          // For kFuzzy.
-  int scored = -1;        // Numbers the clauses that add to a score, from 0.
+  // For kAnd: how many other words may lie between the words of its children, and whether these
+  // must be in order.
+  std::optional<uint32_t> slop = {};
+  bool in_order = false;
+  int scored = -1;  // Numbers the clauses that add to a score, from 0.
 
   double min = 0;  // The inclusive bounds of kRange. If one is NaN, the range is empty.
   double max = 0;
@@ -69,20 +75,38 @@ struct Nearest {
   size_t ef_runtime = 0;
 };
 
+// A distance that a query yields under a name.
+struct YieldedDistance {
+  Clause range;  // A kVectorRange. For KNN, its radius is infinite.
+  std::string name;
+};
+
 struct Query {
   Clause filter;
   std::optional<Nearest> nearest;
-  // A kVectorRange whose distance the query yields. For KNN, its radius is infinite.
-  std::optional<Clause> distance;
-  std::string distance_name;
+  std::vector<YieldedDistance> distances;  // With `nearest`, exactly one.
   size_t scored_clauses = 0;
 };
+
+// The options that decide what the text of a query means.
+struct Syntax {
+  Parameters parameters;
+  size_t dialect = 1;
+  bool verbatim = false;         // Words do not match by their stems.
+  std::string language;          // For stems. Empty: that of the index.
+  std::vector<uint16_t> fields;  // The fields of the words without one. Empty: all TEXT fields.
+  std::optional<uint32_t> slop;  // These are the defaults of each intersection.
+  bool in_order = false;
+};
+
+// Returns "@" and the name, escaped for the text of a query.
+std::string QuoteField(std::string_view name);
+// Returns the text of FT.EXPLAIN, which has a line for each clause.
+std::string Explain(const Schema& schema, const Query& query);
 
 // Scales a vector to the length 1, unless it is zero.
 void Normalize(std::span<float> vector);
 
-// With `verbatim`, words do not match by their stems.
-Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Parameters& parameters,
-                         bool verbatim);
+Result<Query> ParseQuery(const Schema& schema, std::string_view text, const Syntax& syntax);
 
 }  // namespace kiwi::search

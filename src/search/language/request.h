@@ -12,6 +12,7 @@
 
 #include "base/status.h"
 #include "keyspace/json/path.h"
+#include "search/language/arguments.h"
 #include "search/language/query.h"
 #include "search/language/schema.h"
 
@@ -20,11 +21,21 @@ namespace kiwi::search {
 inline constexpr size_t kResultsEndMax = 1'000'000;  // Bounds the offset plus the count of LIMIT.
 inline constexpr int64_t kDefaultTimeoutMs = 5'000;
 
+inline constexpr char kJsonNumber = '#';
+inline constexpr char kJsonText = '$';
+
 // One item of RETURN, other than the distance.
 struct ReturnedField {
   std::string name;                        // The name in the reply.
   std::string identifier;                  // The field of a hash, or the text of `path`.
   std::shared_ptr<const json::Path> path;  // Set for ON JSON.
+};
+
+// The option HIGHLIGHT.
+struct Highlight {
+  std::vector<std::string> fields;  // Their names in the reply. Empty: all TEXT fields.
+  std::string open = "<b>";
+  std::string close = "</b>";
 };
 
 struct SortOrder {
@@ -48,6 +59,11 @@ struct Request {
   bool with_sort_keys = false;
   std::optional<std::vector<ReturnedField>> returned;  // Unset for the whole document.
   std::vector<std::string> distance_names;             // The names that return the distance.
+  std::optional<Highlight> highlight;
+  bool all_json_matches = false;  // From dialect 3 on, a path returns the array of its matches.
+  // Set by an aggregation. Each returned value of JSON begins with kJsonNumber or kJsonText.
+  bool marks_json_types = false;
+  bool appends_document = false;  // Set by an aggregation. The whole document follows `returned`.
   std::optional<SortOrder> sort;
   size_t offset = 0;
   size_t limit = 10;
@@ -57,5 +73,17 @@ struct Request {
 // `args` begins with the query. Takes time linear in the arguments.
 Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
                              std::span<const std::string_view> args);
+
+// --- for the parsers of all commands with a query ---
+
+Status CheckRequestSize(std::span<const std::string_view> args);
+// Reads the values of an option that these commands share. Returns false for any other option.
+Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Request* request,
+                              Syntax* syntax);
+// Sets `request->query`.
+Status SetQuery(std::string_view text, const Syntax& syntax, Request* request);
+// Returns nullopt if `source` cannot name anything in a document.
+std::optional<ReturnedField> ResolveReturned(const std::shared_ptr<const Schema>& schema,
+                                             std::string_view source, std::string_view name);
 
 }  // namespace kiwi::search

@@ -3,10 +3,14 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <bit>
+#include <cmath>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 #include <functional>
 #include <initializer_list>
+#include <limits>
 #include <memory>
 #include <optional>
 #include <span>
@@ -30,14 +34,20 @@ constexpr size_t kPrefixesMax = 1'024;
 constexpr size_t kStopwordsMax = 8'192;
 
 constexpr std::string_view kTypeNames[] = {"TAG", "NUMERIC", "GEO", "TEXT", "VECTOR"};
+constexpr std::string_view kVectorTypeNames[] = {"FLOAT32",  "FLOAT64", "FLOAT16",
+                                                 "BFLOAT16", "INT8",    "UINT8"};
+constexpr size_t kVectorTypeBytes[] = {4, 8, 2, 2, 1, 1};
 constexpr std::string_view kMetricNames[] = {"L2", "IP", "COSINE"};
 constexpr std::string_view kDefaultStopwords[] = {
     "a",   "an",    "and",  "are",   "as",    "at",   "be",   "but", "by",  "for",  "if",
     "in",  "into",  "is",   "it",    "no",    "not",  "of",   "on",  "or",  "such", "that",
     "the", "their", "then", "there", "these", "they", "this", "to",  "was", "will", "with"};
 constexpr std::string_view kUnsupportedIndexOptions[] = {
-    "FILTER", "INDEXALL",  "LANGUAGE_FIELD", "MAXTEXTFIELDS", "NOFIELDS",        "NOFREQS",
-    "NOHL",   "NOOFFSETS", "PAYLOAD_FIELD",  "SCORE_FIELD",   "SKIPINITIALSCAN", "TEMPORARY"};
+    "FILTER",        "INDEXALL",    "LANGUAGE_FIELD",  "NOFIELDS",
+    "PAYLOAD_FIELD", "SCORE_FIELD", "SKIPINITIALSCAN", "TEMPORARY"};
+// These options only save memory in RediSearch, or reserve room for FT.ALTER.
+constexpr std::string_view kIgnoredIndexOptions[] = {"MAXTEXTFIELDS", "NOFREQS", "NOHL",
+                                                     "NOOFFSETS"};
 
 constexpr unsigned TypeBit(FieldType type) { return 1u << static_cast<unsigned>(type); }
 constexpr unsigned kStringTypes = TypeBit(FieldType::kTag) | TypeBit(FieldType::kText);
@@ -82,7 +92,9 @@ Status CheckDefinitionSize(const Args& args) {
 Status ParseVectorOption(const std::string& option, Arguments& args, VectorOptions* vector) {
   if (option == "TYPE") {
     KIWI_ASSIGN_OR_RETURN(const std::string_view type, args.Text(option));
-    if (Keyword(type) != "FLOAT32") return Unsupported("Vector type " + Keyword(type));
+    const std::optional<size_t> known = PositionOf(kVectorTypeNames, Keyword(type));
+    if (!known) return Unsupported("Vector type " + Keyword(type));
+    vector->type = static_cast<VectorType>(*known);
   } else if (option == "DIM") {
     KIWI_ASSIGN_OR_RETURN(vector->dimensions, args.Integer(option, 1, kDimensionsMax));
   } else if (option == "DISTANCE_METRIC") {
@@ -204,7 +216,7 @@ Status ParseIndexOption(Arguments& args, Schema* schema) {
     std::ranges::sort(schema->lower_stopwords);
   } else if (PositionOf(kUnsupportedIndexOptions, option)) {
     return Unsupported(option);
-  } else {
+  } else if (!PositionOf(kIgnoredIndexOptions, option)) {
     return Refusal("Unknown argument `{}`", text);
   }
   return {};
@@ -215,7 +227,7 @@ void PrintField(const Schema& schema, const Field& field, std::vector<std::strin
   add(field.identifier, "AS", field.name, NameOf(field.type));
   if (field.type == FieldType::kVector) {
     const VectorOptions& vector = field.vector;
-    add(vector.hnsw ? "HNSW" : "FLAT", vector.hnsw ? 14 : 6, "TYPE", "FLOAT32", "DIM",
+    add(vector.hnsw ? "HNSW" : "FLAT", vector.hnsw ? 14 : 6, "TYPE", NameOf(vector.type), "DIM",
         vector.dimensions, "DISTANCE_METRIC", NameOf(vector.metric));
     if (vector.hnsw) {
       add("M", vector.m, "EF_CONSTRUCTION", vector.ef_construction, "EF_RUNTIME", vector.ef_runtime,
@@ -229,8 +241,62 @@ void PrintField(const Schema& schema, const Field& field, std::vector<std::strin
   }
 }
 
+float HalfToFloat(uint16_t bits) {
+  const int exponent = bits >> 10 & 0x1f;
+  const int fraction = bits & 0x3ff;
+  if (exponent == 0x1f) return std::numeric_limits<float>::infinity();
+  const float magnitude = std::ldexp(
+      static_cast<float>(exponent == 0 ? 2 * fraction : 0x400 + fraction), exponent - 25);
+  return bits >> 15 != 0 ? -magnitude : magnitude;
+}
+
+template <typename Element>
+void ConvertElements(std::string_view blob, std::vector<float>* vector, auto convert) {
+  for (size_t i = 0; i < vector->size(); ++i) {
+    Element element;
+    std::memcpy(&element, blob.data() + i * sizeof element, sizeof element);
+    (*vector)[i] = static_cast<float>(convert(element));
+  }
+}
+
 }  // namespace
 
+size_t VectorOptions::blob_bytes() const {
+  return dimensions * kVectorTypeBytes[static_cast<size_t>(type)];
+}
+
+bool DecodeVector(const VectorOptions& options, std::string_view blob, std::vector<float>* vector) {
+  if (blob.size() != options.blob_bytes()) return false;
+  vector->resize(options.dimensions);
+  switch (options.type) {
+    case VectorType::kFloat32:
+      ConvertElements<float>(blob, vector, std::identity());
+      break;
+    case VectorType::kFloat64:
+      ConvertElements<double>(blob, vector, [](double x) {
+        return std::abs(x) <= std::numeric_limits<float>::max()
+                   ? x
+                   : std::numeric_limits<double>::infinity();
+      });
+      break;
+    case VectorType::kFloat16:
+      ConvertElements<uint16_t>(blob, vector, HalfToFloat);
+      break;
+    case VectorType::kBfloat16:
+      ConvertElements<uint16_t>(blob, vector,
+                                [](uint32_t bits) { return std::bit_cast<float>(bits << 16); });
+      break;
+    case VectorType::kInt8:
+      ConvertElements<int8_t>(blob, vector, std::identity());
+      break;
+    case VectorType::kUint8:
+      ConvertElements<uint8_t>(blob, vector, std::identity());
+      break;
+  }
+  return std::ranges::all_of(*vector, [](float x) { return std::isfinite(x); });
+}
+
+std::string_view NameOf(VectorType type) { return kVectorTypeNames[static_cast<size_t>(type)]; }
 std::string_view NameOf(FieldType type) { return kTypeNames[static_cast<size_t>(type)]; }
 std::string_view NameOf(Metric metric) { return kMetricNames[static_cast<size_t>(metric)]; }
 

@@ -25,14 +25,20 @@ inline constexpr size_t kEfRuntimeMax = 1'000'000;
 inline constexpr size_t kDefinitionBytesMax = size_t{256} << 10;
 
 enum class FieldType : uint8_t { kTag, kNumeric, kGeo, kText, kVector };
+enum class VectorType : uint8_t { kFloat32, kFloat64, kFloat16, kBfloat16, kInt8, kUint8 };
 enum class Metric : uint8_t { kL2, kInnerProduct, kCosine };
 
 // These return the keyword of FT.CREATE, such as "TAG" or "COSINE".
 std::string_view NameOf(FieldType type);
+std::string_view NameOf(VectorType type);
 std::string_view NameOf(Metric metric);
 
 struct VectorOptions {
-  bool hnsw = false;  // Otherwise FLAT.
+  // Returns the size of a vector in a hash or a parameter.
+  size_t blob_bytes() const;
+
+  VectorType type = VectorType::kFloat32;  // An index holds the vectors of every type as floats.
+  bool hnsw = false;                       // Otherwise FLAT.
   uint32_t dimensions = 0;
   Metric metric = Metric::kL2;
   uint32_t m = 16;
@@ -40,6 +46,10 @@ struct VectorOptions {
   uint32_t ef_runtime = 10;
   double epsilon = 0.01;
 };
+
+// Converts a vector as it is in a hash or a parameter. Returns false if it has the wrong size, or
+// an element that is not finite as a float.
+bool DecodeVector(const VectorOptions& options, std::string_view blob, std::vector<float>* vector);
 
 struct Field {
   std::string identifier;          // The field of a hash, or the text of `path`.

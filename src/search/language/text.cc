@@ -25,6 +25,30 @@ constexpr std::string_view kLanguages[] = {
     "irish",   "italian",  "lithuanian", "nepali",  "norwegian", "portuguese", "romanian",
     "russian", "serbian",  "spanish",    "swedish", "tamil",     "turkish",    "yiddish"};
 
+// Maps the ASCII letters from `kFrom` on to those from `kTo` on, and the others by `Map`.
+template <char kFrom, char kTo, auto Map>
+void ChangeCase(std::string* text) {
+  bool is_ascii = true;
+  for (char& c : *text) {
+    if (c >= kFrom && c <= kFrom + ('z' - 'a')) c = static_cast<char>(c + (kTo - kFrom));
+    is_ascii &= static_cast<unsigned char>(c) < 0x80;
+  }
+  if (is_ascii) return;
+  std::string changed;
+  for (std::string_view rest = *text; !rest.empty();) {
+    const char32_t character = TakeCharacter(&rest);
+    if (character >= kInvalidByteBase) {
+      changed.push_back(static_cast<char>(character - kInvalidByteBase));
+      continue;
+    }
+    utf8proc_uint8_t bytes[4];
+    const utf8proc_ssize_t size =
+        utf8proc_encode_char(Map(static_cast<utf8proc_int32_t>(character)), bytes);
+    changed.append(reinterpret_cast<const char*>(bytes), static_cast<size_t>(size));
+  }
+  *text = std::move(changed);
+}
+
 }  // namespace
 
 char32_t TakeCharacter(std::string_view* text) {
@@ -62,27 +86,9 @@ void ForEachWord(std::string_view text, FunctionRef<bool(std::string_view word)>
   }
 }
 
-void ToLowerCase(std::string* text) {
-  bool is_ascii = true;
-  for (char& c : *text) {
-    if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + ('a' - 'A'));
-    is_ascii &= static_cast<unsigned char>(c) < 0x80;
-  }
-  if (is_ascii) return;
-  std::string lower;
-  for (std::string_view rest = *text; !rest.empty();) {
-    const char32_t character = TakeCharacter(&rest);
-    if (character >= kInvalidByteBase) {
-      lower.push_back(static_cast<char>(character - kInvalidByteBase));
-      continue;
-    }
-    utf8proc_uint8_t bytes[4];
-    const utf8proc_ssize_t size =
-        utf8proc_encode_char(utf8proc_tolower(static_cast<utf8proc_int32_t>(character)), bytes);
-    lower.append(reinterpret_cast<const char*>(bytes), static_cast<size_t>(size));
-  }
-  *text = std::move(lower);
-}
+void ToLowerCase(std::string* text) { ChangeCase<'A', 'a', utf8proc_tolower>(text); }
+
+void ToUpperCase(std::string* text) { ChangeCase<'a', 'A', utf8proc_toupper>(text); }
 
 bool IsLanguage(std::string_view language) {
   return std::ranges::binary_search(kLanguages, language);

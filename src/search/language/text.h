@@ -25,6 +25,7 @@ void TakeWord(std::string_view* text, std::string* word);
 void ForEachWord(std::string_view text, FunctionRef<bool(std::string_view word)> visit);
 
 void ToLowerCase(std::string* text);
+void ToUpperCase(std::string* text);
 
 // `language` must be in lower case.
 bool IsLanguage(std::string_view language);

@@ -56,6 +56,7 @@ void Catalog::FollowAll() {
 void Catalog::Update(std::string_view name) {
   keyspace::Records::Text definition =
       keyspace_.records().Find(std::string(commands::kIndexRecords).append(name));
+  if (definition != nullptr && commands::TargetOfAlias(*definition)) definition = nullptr;
   if (const auto known = by_name_.find(name); known != by_name_.end()) {
     if (definition != nullptr && *definition == *known->second.definition) return;
     Close(known->second);
@@ -122,7 +123,9 @@ void Catalog::Publish() {
 }
 
 std::shared_ptr<Index> Catalog::Find(std::string_view name) const {
-  const auto found = by_name_.find(name);
+  auto found = by_name_.find(name);
+  if (found == by_name_.end())
+    found = by_name_.find(commands::ResolveIndexName(keyspace_.records(), name));
   return found == by_name_.end() ? nullptr : found->second.index;
 }
 
@@ -168,8 +171,17 @@ void Catalog::FreeDropped() {
 void Catalog::ChargeMemory() {
   MutexLock lock(mu_);
   uint64_t bytes = 0;
-  for (const std::shared_ptr<Index>& index : *enabled_) bytes += index->bytes();
-  keyspace_.set_index_bytes(bytes);
+  uint64_t settling_bytes = 0;
+  for (const std::shared_ptr<Index>& index : *enabled_)
+    (index->settling() ? settling_bytes : bytes) += index->bytes();
+  // An index that had its place before the rebuild evicts nothing while it is larger than it will
+  // be.
+  if (const auto limit =
+          static_cast<uint64_t>(keyspace_.Get(&keyspace::KeyspaceOptions::maxmemory));
+      limit != 0)
+    settling_bytes =
+        std::min(settling_bytes, limit - std::min(limit, keyspace_.memory_bytes() + bytes));
+  keyspace_.set_index_bytes(bytes + settling_bytes);
 }
 
 }  // namespace kiwi::search

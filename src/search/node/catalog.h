@@ -41,7 +41,7 @@ class Catalog {
   void FollowAll() KIWI_EXCLUDES(mu_);
 
   // --- these require any stripe ---
-  // Returns null if there is no such index.
+  // Returns null if there is no such index or alias.
   std::shared_ptr<Index> Find(std::string_view name) const;
   std::vector<std::string> Names() const;  // Sorted.
   bool empty() const { return by_name_.empty(); }

@@ -1,8 +1,6 @@
 #include "search/node/index.h"
 
 #include <algorithm>
-#include <limits>
-#include <span>
 #include <utility>
 
 #include "base/clock.h"
@@ -30,7 +28,8 @@ void RemoveEmptyParts(View* view) {
 
 Part::Part(const Schema& schema, std::shared_ptr<const Segment> built)
     : segment(std::move(built)),
-      bytes(segment->memory_bytes() + Graphs::FinalBytes(schema, *segment)) {
+      bytes(segment->memory_bytes() + Graphs::FinalBytes(schema, *segment)),
+      expiries(segment->expiries()) {
   auto bits = std::make_shared<SlotBits>();
   for (DocId doc = 0; doc < segment->size(); ++doc) bits->set(segment->slot(doc));
   slots = std::move(bits);
@@ -43,12 +42,37 @@ void Part::Kill(const std::vector<DocId>& docs) {
   auto bits = std::make_shared<Bitmap>(dead != nullptr ? *dead : Bitmap(segment->size()));
   for (const DocId doc : docs) bits->Add(doc);
   dead_count += docs.size();
-  const std::span<const DocId> due = segment->DueAt(std::numeric_limits<int64_t>::max());
-  while (dead_due < due.size() && bits->Has(due[dead_due])) ++dead_due;
+  expiries.SkipDead(*bits);
   dead = std::move(bits);
 }
 
+std::optional<Due> FindUnchanged(const View& view, const Document& document) {
+  for (const Part& part : view) {
+    const std::optional<DocId> doc = part.segment->Find(document.key);
+    if (!doc || part.IsDead(*doc)) continue;
+    if (part.segment->digest(*doc) == document.digest()) return part.expiries.Of(*doc);
+    break;
+  }
+  return std::nullopt;
+}
+
 // --- Index ---
+
+Index::Watch::Watch(Index* index) : index_(*index) {
+  MutexLock lock(index_.mu_);
+  index_.watches_.push_back(this);
+}
+
+Index::Watch::~Watch() {
+  MutexLock lock(index_.mu_);
+  std::erase(index_.watches_, this);
+}
+
+std::optional<std::vector<std::string>> Index::Watch::Take() {
+  MutexLock lock(index_.mu_);
+  bytes_ = 0;
+  return keys_ ? std::exchange(keys_, std::vector<std::string>()) : std::nullopt;
+}
 
 Index::Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t checksum,
              const keyspace::Keyspace* keyspace, Backlog* backlog)
@@ -61,6 +85,11 @@ Index::Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t ch
 
 bool Index::Queue(uint16_t slot, std::string_view key) {
   MutexLock lock(mu_);
+  for (Watch* const watch : watches_) {
+    watch->bytes_ += QueuedBytes(key);
+    if (watch->bytes_ > kBacklogBytesMax) watch->keys_.reset();
+    if (watch->keys_) watch->keys_->emplace_back(key);
+  }
   const bool scanned =
       slot < scan_.slot || (slot == scan_.slot && ScanHasPassed(keyspace_, scan_.cursor, key));
   if (!scanned || queued_.contains(key)) return false;
@@ -84,7 +113,9 @@ void Index::Restart() {
 
 void Index::NoteLoading() {
   MutexLock lock(mu_);
-  if (!built_) cause_ = Cause::kLoading;
+  if (built_) return;
+  cause_ = Cause::kLoading;
+  settling_ = true;
 }
 
 void Index::Drop() {
@@ -98,6 +129,7 @@ void Index::Drop() {
 
 void Index::Discard() {
   ++epoch_;
+  for (Watch* const watch : watches_) watch->keys_.reset();
   if (!view_->empty()) discarded_.push_back(Install({}));
   Finish(std::exchange(queued_, {}));
   Finish(std::exchange(taken_, {}));
@@ -193,13 +225,19 @@ void Index::NoteFailure(std::string_view key, const Status& error) {
 void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
   MutexLock editing(edit_mu_);
   View next = *view();
-  std::vector<DocId> replaced;
   for (Part& part : next) {
-    replaced.clear();
+    std::vector<DocId> replaced;
+    std::vector<Expiries::Renewal> renewed;
     for (const std::string& key : work.keys) {
       const std::optional<DocId> doc = part.segment->Find(key);
-      if (doc && !part.IsDead(*doc)) replaced.push_back(*doc);
+      if (!doc || part.IsDead(*doc)) continue;
+      if (const auto kept = work.unchanged.find(key); kept == work.unchanged.end()) {
+        replaced.push_back(*doc);
+      } else if (kept->second != part.expiries.Of(*doc)) {
+        renewed.emplace_back(*doc, kept->second);
+      }
     }
+    part.expiries.Renew(std::move(renewed));
     part.Kill(replaced);
   }
   if (segment != nullptr) next.emplace_back(*schema_, std::move(segment));
@@ -219,7 +257,8 @@ void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
     built_ = work.scan.ended();
     if (built_) cause_ = Cause::kRestarted;
     ++version_;
-    published_ns_ = SystemClock().MonotonicNs();
+    if (work.unchanged.empty() || work.unchanged.size() < work.keys.size())
+      published_ns_ = SystemClock().MonotonicNs();
   }
   if (work.scan.ended()) ResumeAll();
 }
@@ -256,6 +295,7 @@ void Index::Replace(uint64_t epoch, const View& sources, std::shared_ptr<const S
   MutexLock editing(edit_mu_);
   View next = *view();
   std::vector<DocId> died;
+  std::vector<Expiries::Renewal> renewed;
   for (const Part& source : sources) {
     const auto now = std::ranges::find(next, source.segment, &Part::segment);
     // A part leaves the view once all its documents are dead.
@@ -267,8 +307,17 @@ void Index::Replace(uint64_t epoch, const View& sources, std::shared_ptr<const S
       if (const auto moved = result.segment->Find(source.segment->key(doc))) died.push_back(*moved);
       return true;
     });
-    if (now != next.end()) next.erase(now);
+    if (now == next.end()) continue;
+    for (DocId doc = 0; !now->expiries.SameAs(source.expiries) && doc < source.segment->size();
+         ++doc) {
+      const Due due = now->expiries.Of(doc);
+      if (now->IsDead(doc) || due == source.expiries.Of(doc)) continue;
+      if (const auto moved = result.segment->Find(source.segment->key(doc)))
+        renewed.emplace_back(*moved, due);
+    }
+    next.erase(now);
   }
+  result.expiries.Renew(std::move(renewed));
   result.Kill(died);
   next.push_back(std::move(result));
   RemoveEmptyParts(&next);

@@ -39,7 +39,7 @@ using SlotBits = std::bitset<kSlotCount>;
 struct Part {
   Part(const Schema& schema, std::shared_ptr<const Segment> built);
 
-  SegmentView view() const { return {segment.get(), dead.get(), graphs.get()}; }
+  SegmentView view() const { return {segment.get(), dead.get(), graphs.get(), &expiries}; }
   bool IsDead(DocId doc) const { return dead != nullptr && dead->Has(doc); }
   size_t live() const { return segment->size() - dead_count; }
   // Returns the live documents' share of the part's memory.
@@ -55,11 +55,14 @@ struct Part {
   std::shared_ptr<const Graphs> graphs;   // May be null.
   std::shared_ptr<const Bitmap> dead;     // Null if no document is dead.
   size_t dead_count = 0;
-  size_t dead_due = 0;  // The number of dead documents at the front of Segment::DueAt.
+  Expiries expiries;
 };
 
 // No key is live in two parts.
 using View = std::vector<Part>;
+
+// Returns when the view's entry of the document is due, if that entry has the same values.
+std::optional<Due> FindUnchanged(const View& view, const Document& document);
 
 inline constexpr int64_t kUrgeNsMax = 1'000'000'000;
 
@@ -130,6 +133,7 @@ class Index {
     uint64_t epoch = 0;
     std::vector<std::string> keys = {};
     ScanPosition scan = {};
+    std::map<std::string, Due, std::less<>> unchanged = {};  // These `keys` keep their entries.
     // The hashes that could not be indexed, but will change when a field expires, with that time.
     std::vector<std::pair<std::string, int64_t>> rejected = {};
   };
@@ -169,6 +173,27 @@ class Index {
   void Urge(int64_t until_ns);
   void EndUrge();
 
+  // Collects all keys that change during its life, even in fields that are not indexed.
+  class Watch {
+   public:
+    // `index` must outlive the watch.
+    explicit Watch(Index* index);
+    ~Watch();
+    Watch(const Watch&) = delete;
+    Watch& operator=(const Watch&) = delete;
+
+    // Returns the keys since the last call, which may repeat. Returns nullopt if there were too
+    // many, or if the index has restarted.
+    std::optional<std::vector<std::string>> Take();
+
+   private:
+    friend class Index;
+    Index& index_;
+    // The index's lock guards these fields.
+    std::optional<std::vector<std::string>> keys_{std::in_place};
+    size_t bytes_ = 0;
+  };
+
   // --- for the indexer ---
   // Takes up to `keys_max` queued keys. They stay visible to queries until Publish.
   Work TakeWork(size_t keys_max) KIWI_EXCLUDES(mu_);
@@ -188,7 +213,7 @@ class Index {
   // Returns a number that changes at each Restart and Drop. Read it before the view.
   uint64_t epoch() const { return epoch_; }
   std::shared_ptr<const View> view() const KIWI_EXCLUDES(mu_);
-  // Returns the monotonic time of the last Publish.
+  // Returns the monotonic time of the last Publish that has changed a document.
   int64_t published_ns() const { return published_ns_; }
   // Replaces the parts `sources` by `merged`, in which the documents that have died since are dead.
   void Replace(uint64_t epoch, const View& sources, std::shared_ptr<const Segment> merged)
@@ -198,6 +223,10 @@ class Index {
 
   // Leaves IndexInfo::pending_graphs at 0.
   IndexInfo Describe() const KIWI_EXCLUDES(mu_);
+  // Returns true from the start of a rebuild until its segments are merged. They are larger until
+  // then than the index has been before.
+  bool settling() const { return settling_; }
+  void NoteSettled() { settling_ = false; }
   size_t bytes() const { return bytes_; }  // The live share of the view's memory.
 
  private:
@@ -234,12 +263,14 @@ class Index {
   Status fault_ KIWI_GUARDED_BY(mu_);
   IndexInfo failures_ KIWI_GUARDED_BY(mu_);  // Only the fields about failures are set.
   std::vector<std::function<void()>> waiting_ KIWI_GUARDED_BY(mu_);
+  std::vector<Watch*> watches_ KIWI_GUARDED_BY(mu_);
   // These change under mu_.
   std::atomic<uint64_t> epoch_{0};
   std::atomic<size_t> bytes_{0};
   std::atomic<int64_t> published_ns_{0};
 
   std::atomic<bool> urged_{false};
+  std::atomic<bool> settling_{false};
 };
 
 }  // namespace kiwi::search

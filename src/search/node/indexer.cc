@@ -28,15 +28,19 @@ constexpr size_t kBatchDocuments = 512;
 constexpr size_t kBatchBytes = size_t{2} << 20;
 constexpr size_t kBatchScanSteps = 8192;  // Keys and slots.
 constexpr size_t kKeysPerHold = 32;
+constexpr size_t kIndexingPerCopy =
+    16;  // Indexing a document takes at least this much longer than copying it.
 
 // Keys are collected for this long, unless there are kEagerKeys, because each segment has a fixed
 // cost. Queries do not wait for them.
 constexpr nanoseconds kCollectTime = milliseconds(5);
 constexpr uint64_t kEagerKeys = 64;
-// With a longer backlog, the applier gives way, because each query has to index the backlog itself.
-// The bytes are estimated from the last batch.
+// With a longer backlog, the writers of covered keys wait, because each query has to index the
+// backlog itself. The bytes are estimated from the last batch.
 constexpr uint64_t kBacklogKeysMax = 256;
 constexpr uint64_t kBacklogDocumentBytesMax = uint64_t{1} << 20;
+// With this backlog, the applier gives way. The writers are then on other nodes, or very many.
+constexpr uint64_t kOverrunKeys = 65'536;
 constexpr nanoseconds kGiveWayTimeMax = milliseconds(100);
 constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 
@@ -54,7 +58,7 @@ bool IsUrgent(const Backlog& backlog) {
 struct Indexer::Batch {
   size_t size() const { return documents.size() + failures; }
 
-  // Requires the object's stripe. Returns the bytes that it has copied.
+  // Requires the object's stripe. Returns the work, as a number of bytes to index.
   size_t Add(const keyspace::Object& object, const std::string& crash_path) {
     if (!IsCovered(*index->schema(), object)) return 0;
     const CrashNote note(crash_path, index->name());
@@ -63,6 +67,10 @@ struct Indexer::Batch {
       fault::RunPoison({&poison, 1});
     }
     Result<Document> document = CopyDocument(*index->schema(), object, /*now_ms=*/0);
+    if (document.ok() && view != nullptr && FindUnchanged(*view, *document)) {
+      work.unchanged.emplace(std::move(document->key), document->due);
+      return document->memory_bytes() / kIndexingPerCopy;
+    }
     if (document.ok()) return documents.emplace_back(std::move(*document)).memory_bytes();
     ++failures;
     if (object.has_expiring_fields())
@@ -73,6 +81,7 @@ struct Indexer::Batch {
 
   Index* index = nullptr;
   Index::Work work;
+  std::shared_ptr<const View> view = {};  // Null for a scan, whose keys have no entries.
   std::vector<Document> documents = {};
   uint64_t failures = 0;
   size_t last_step = 0;  // The step of the scan that last came to this batch.
@@ -103,14 +112,20 @@ void Indexer::Queue(uint16_t slot, std::string_view key) {
   if (keys <= added || (keys >= kEagerKeys && keys - added < kEagerKeys)) Wake();
 }
 
-bool Indexer::HasLargeBacklog() const {
+bool Indexer::IsCrowded() const {
   const uint64_t keys = catalog_.backlog().keys();
-  return keys * bytes_per_key_ > kBacklogDocumentBytesMax ||
-         (keys != 0 && IsUrgent(catalog_.backlog()));
+  return keys > kBacklogKeysMax || keys * bytes_per_key_ > kBacklogDocumentBytesMax ||
+         FallsBehind();
+}
+
+bool Indexer::DelaysWriters() const {
+  // An indexer that is stuck must not stop the writes.
+  return IsCrowded() && SystemClock().MonotonicNs() - progress_ns_ < kUrgeNsMax;
 }
 
 bool Indexer::FallsBehind() const {
-  return catalog_.backlog().keys() > kBacklogKeysMax || HasLargeBacklog();
+  const uint64_t keys = catalog_.backlog().keys();
+  return keys > kOverrunKeys || (keys != 0 && IsUrgent(catalog_.backlog()));
 }
 
 void Indexer::GiveWay() {
@@ -123,7 +138,7 @@ void Indexer::GiveWay() {
   const int64_t begin_ns = SystemClock().MonotonicNs();
   int64_t now_ns = begin_ns;
   // A batch of large documents can take longer than the usual wait.
-  const nanoseconds time_max = HasLargeBacklog() ? nanoseconds(kUrgeNsMax) : kGiveWayTimeMax;
+  const nanoseconds time_max = IsUrgent(backlog) ? nanoseconds(kUrgeNsMax) : kGiveWayTimeMax;
   MutexLock lock(mu_);
   while (FallsBehind() && backlog.finished - finished < 2 * added) {
     const nanoseconds left = time_max - nanoseconds(now_ns - begin_ns);
@@ -145,14 +160,14 @@ runtime::Duration Indexer::Round() {
   if (fault::g_stalled_indexer) return kCollectTime;
   const Backlog& backlog = catalog_.backlog();
   const int64_t now_ns = SystemClock().MonotonicNs();
-  if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys &&
-      !FallsBehind())
+  if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys && !IsCrowded())
     return nanoseconds(next_round_ns_ - now_ns);
 
+  progress_ns_ = now_ns;
   std::map<ScanPosition, Batches> scans;
   for (const std::shared_ptr<Index>& index : *indexes) {
     index->FreeDiscarded();
-    Batch changed{index.get(), index->TakeWork(kBatchDocuments)};
+    Batch changed{index.get(), index->TakeWork(kBatchDocuments), index->view()};
     if (const Index::Work& work = changed.work; !work.scan.ended())
       scans[work.scan].emplace(index.get(), Batch{index.get(), {.epoch = work.epoch}});
     if (!changed.work.keys.empty()) IndexChanged(changed);
@@ -242,7 +257,8 @@ void Indexer::Publish(const Batch& batch) {
   indexed_ += batch.documents.size();
   failures_ += batch.failures;
   catalog_.ChargeMemory();
-  merger_.Wake();
+  if (batch.work.unchanged.empty() || batch.work.unchanged.size() < batch.work.keys.size())
+    merger_.Wake();
   MutexLock lock(mu_);
   advanced_.NotifyAll();
 }

@@ -32,6 +32,9 @@ class Indexer {
   void Wake();
   bool started() const { return thread_.started(); }
 
+  // Returns true if new writes to covered keys should wait before they enter the log.
+  bool DelaysWriters() const;
+
   // --- for the applier (see keyspace::DocumentListener) ---
   void Queue(uint16_t slot, std::string_view key);
   bool FallsBehind() const;
@@ -48,8 +51,8 @@ class Indexer {
   struct Batch;
   using Batches = std::map<Index*, Batch>;
 
-  // Returns true if the queued documents are too large for queries, however few they are.
-  bool HasLargeBacklog() const;
+  // Returns true if the queued documents are too many or too large for queries.
+  bool IsCrowded() const;
   // Returns the pause until the next round.
   runtime::Duration Round() KIWI_EXCLUDES(mu_);
   // Indexes as many of the batch's queued keys as fit into it.
@@ -68,6 +71,7 @@ class Indexer {
   std::atomic<uint64_t> failures_{0};
   std::atomic<uint64_t> waited_ns_{0};
   std::atomic<uint64_t> bytes_per_key_{0};  // In the last batch of queued keys.
+  std::atomic<int64_t> progress_ns_{0};     // When the last round began.
 
   // Only the applier uses these.
   uint64_t seen_queued_ = 0;              // Backlog::queued at the last GiveWay.

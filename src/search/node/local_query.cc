@@ -42,6 +42,8 @@ constexpr int64_t kChangedNsMax = 10'000'000;  // For copying, which holds up al
 // query ends even if segments keep coming.
 constexpr int64_t kLockedNsMin = 1'000'000;
 constexpr int64_t kLockedNsMax = 16'000'000;
+constexpr size_t kCopiesPerHold = 256;
+constexpr size_t kShardOffsetMax = 10'000;
 
 int64_t QueryClockNs() { return SystemClock().MonotonicNs(); }
 
@@ -139,36 +141,55 @@ class LocalQuery {
         request_(request),
         options_(options),
         stop_(*stop) {
-    if (!request.returned) return;
+    if (!request.returned || request.appends_document) return;
     wanted_.emplace();
     for (const ReturnedField& field : *request.returned) wanted_->insert(field.identifier);
   }
 
-  Result<Answer> Run() {
-    // A shard would have to copy all documents before the page, while it holds up writes.
-    if (options_.for_merging && !request_.no_content && request_.offset > kResultsMax) {
-      return Status(StatusCode::kInvalidArgument,
-                    fmt::format("OFFSET exceeds maximum of {} with shards, except with NOCONTENT",
-                                kResultsMax));
-    }
-    const bool scored = request_.query.scored_clauses != 0;
-    KIWI_RETURN_IF_ERROR(Locked([&](const Db& db) {
-      const Status observed = Observe(db);
-      return observed.ok() && scored ? CopyChanged(db) : observed;
-    }));
-    KIWI_RETURN_IF_ERROR(Weigh(scored));
-
+  // Runs the steps 1 to 3 of all queries, with one common moment.
+  static Status ReachMoment(std::span<const std::unique_ptr<LocalQuery>> queries) {
+    for (const auto& query : queries) KIWI_RETURN_IF_ERROR(query->Begin());
     bool at_moment = false;
     for (int64_t locked_ns = kLockedNsMin; !at_moment;
          locked_ns = std::min(2 * locked_ns, kLockedNsMax)) {
-      KIWI_RETURN_IF_ERROR(EvaluateView(stop_));
-      outdated_.clear();
-      KIWI_RETURN_IF_ERROR(
-          Locked([&](const Db& db) { return TakeMoment(db, locked_ns, &at_moment); }));
+      for (const auto& query : queries) KIWI_RETURN_IF_ERROR(query->Prepare());
+      KIWI_RETURN_IF_ERROR(queries[0]->Locked([&](const Db& db) {
+        at_moment = true;
+        for (const auto& query : queries) {
+          if (at_moment) KIWI_RETURN_IF_ERROR(query->TakeMoment(db, locked_ns, &at_moment));
+        }
+        return Status();
+      }));
     }
+    return {};
+  }
+
+  // Makes the query keep the fields of all its matches. Call this before ReachMoment.
+  void CopyAllMatches() {
+    if (!request_.no_content) watch_.emplace(&index_);
+  }
+
+  // Step 4 has these two forms.
+  Result<Answer> Rank() {
     for (const Part& part : view_) Collect(evaluated_.at(part.segment.get()).matches);
-    KIWI_RETURN_IF_ERROR(EvaluateChanged());
+    KIWI_RETURN_IF_ERROR(EvaluateChanged([this](const Segment&, const Matches& matches) {
+      Collect(matches);
+      return Status();
+    }));
     return MakeAnswer();
+  }
+  Result<SlotBits> Visit(FunctionRef<Status(const MatchedSegment&)> visit) {
+    watch_.reset();
+    const auto read = [this](std::string_view key, Content* content) {
+      return ReadCopy(key, content);
+    };
+    const auto visit_one = [&](const Segment& segment, const Matches& matches) {
+      return visit({segment, matches.docs(), statistics_, read});
+    };
+    for (const Part& part : view_)
+      KIWI_RETURN_IF_ERROR(visit_one(*part.segment, evaluated_.at(part.segment.get()).matches));
+    KIWI_RETURN_IF_ERROR(EvaluateChanged(visit_one));
+    return ~unserved_;
   }
 
  private:
@@ -177,6 +198,9 @@ class LocalQuery {
     Part part;
     int64_t expiry_ms;
     Matches matches;
+    // The documents that were masked although they were live. The indexer keeps such an entry if
+    // its key has changed back, or has only got another expiry time.
+    std::vector<DocId> masked = {};
   };
 
   Status Locked(FunctionRef<Status(const Db&)> step) {
@@ -190,15 +214,36 @@ class LocalQuery {
     return status;
   }
 
+  // Step 1.
+  Status Begin() {
+    // A shard would have to copy all documents before the page, while it holds up writes.
+    if (options_.for_merging && !request_.no_content && request_.offset > kShardOffsetMax) {
+      return {StatusCode::kInvalidArgument,
+              fmt::format("OFFSET exceeds maximum of {} with shards, except with NOCONTENT",
+                          kShardOffsetMax)};
+    }
+    KIWI_RETURN_IF_ERROR(Locked([this](const Db& db) { return Observe(db); }));
+    return Weigh();
+  }
+
+  // Step 2.
+  Status Prepare() {
+    held_.clear();
+    KIWI_RETURN_IF_ERROR(EvaluateView(stop_));
+    outdated_.clear();
+    return watch_ ? UpdateCopies() : Status();
+  }
+
   // Step 3. Leaves *taken false if new segments take longer than `locked_ns` to evaluate.
   Status TakeMoment(const Db& db, int64_t locked_ns, bool* taken) {
     KIWI_RETURN_IF_ERROR(Observe(db));
     StopCheck brief([end_ns = QueryClockNs() + locked_ns] { return QueryClockNs() >= end_ns; });
-    *taken = EvaluateView(brief).ok();
+    *taken = EvaluateView(brief).ok() && (!watch_ || has_copies_);
     if (!*taken) return {};
-    KIWI_RETURN_IF_ERROR(CopyChanged(db));
+    std::vector<std::string> revived = FindRevived();
+    KIWI_RETURN_IF_ERROR(CopyChanged(db, &revived, /*keeps_entries=*/false));
     index_.EndUrge();
-    return HoldDocuments(db);
+    return watch_ ? HoldUncopied(db, taken) : HoldDocuments(db);
   }
 
   Status AnswerTooLarge() const {
@@ -228,8 +273,8 @@ class LocalQuery {
     Index::State state = index_.Observe(kChangedKeysMax, RunningMs(db));
     if (options_.busy_version != nullptr) *options_.busy_version = state.version;
     KIWI_RETURN_IF_ERROR(state.fault);
-    if (state.dropped || !state.queued || (!state.built && db.size() > kChangedKeysMax))
-      return Lags();
+    if (state.dropped || (!state.built && db.size() > kChangedKeysMax)) return Lags();
+    if (!state.queued) return TooMuchChanged();
     if (state.built) {
       view_ = *state.view;
       changed_ = std::move(*state.queued);
@@ -246,26 +291,28 @@ class LocalQuery {
     for (const Part& part : view_) {
       NoteDueKeys(db, part);
       if (!may_outlive) continue;
-      for (const DocId doc : DueDocs(part, expiry_ms_)) {
-        if (part.segment->outlives_due(doc) && !part.IsDead(doc))
-          changed_.emplace_back(part.segment->key(doc));
-        if (changed_.size() > kChangedKeysMax) return Lags();
-      }
+      part.expiries.ForEachDue(INT64_MIN, expiry_ms_, [&](DocId doc, Due due) {
+        if (due.outlived && !part.IsDead(doc)) changed_.emplace_back(part.segment->key(doc));
+        return changed_.size() <= kChangedKeysMax;
+      });
+      if (changed_.size() > kChangedKeysMax) return Lags();
     }
     std::ranges::sort(changed_);
     changed_.erase(std::unique(changed_.begin(), changed_.end()), changed_.end());
-    return {};
+    documents_.clear();
+    changed_bytes_ = 0;
+    return CopyChanged(db, &changed_, /*keeps_entries=*/true);
   }
 
   // Masks cannot be taken back, so the results are of no use if a masked key may have returned.
   // That happens when a slot arrives, and when an import suspends expiry.
   void ObserveTimeAndSlots(const Db& db) {
     const int64_t before_ms = std::exchange(expiry_ms_, db.access().expiry_ms());
-    if (expiry_ms_ < before_ms) evaluated_.clear();
     const keyspace::SlotStates& slots = db.keyspace().slots();
-    if (slots_version_ == slots.version()) return;
+    if (expiry_ms_ >= before_ms && slots_version_ == slots.version()) return;
     slots_version_ = slots.version();
     evaluated_.clear();
+    has_copies_ = false;
     for (uint16_t slot = 0; slot < kSlotCount; ++slot) unserved_[slot] = !slots.serves(slot);
   }
 
@@ -274,30 +321,48 @@ class LocalQuery {
     return db.access().due_keys() == nullptr ? expiry_ms_ : db.display_ms();
   }
 
-  static std::span<const DocId> DueDocs(const Part& part, int64_t now_ms) {
-    const std::span<const DocId> due = part.segment->DueAt(now_ms);
-    return due.subspan(std::min(due.size(), part.dead_due));
-  }
-
   // Any document that has expired since the last entry may decide the answer.
   void NoteDueKeys(const Db& db, const Part& part) const {
     keyspace::DueKeys* const due = db.access().due_keys();
     if (due == nullptr) return;
-    const std::span<const DocId> docs = DueDocs(part, RunningMs(db));
-    for (const DocId doc : docs.subspan(DueDocs(part, expiry_ms_).size())) {
-      if (part.IsDead(doc)) continue;
-      due->Met(0, part.segment->key(doc), part.segment->due_ms(doc), expiry_ms_);
-      if (due->expired().size() == keyspace::DueKeys::kMaxKeys) return;
-    }
+    part.expiries.ForEachDue(expiry_ms_, RunningMs(db), [&](DocId doc, Due when) {
+      if (!part.IsDead(doc)) due->Met(0, part.segment->key(doc), when.at_ms, expiry_ms_);
+      return due->expired().size() < keyspace::DueKeys::kMaxKeys;
+    });
   }
 
-  // Visits the part's changed documents, and its due documents after the first `skip`.
-  void ForEachStale(const Part& part, size_t skip, FunctionRef<void(DocId)> visit) const {
+  // Visits the part's changed documents, and those that have become due after `since_ms`.
+  void ForEachStale(const Part& part, int64_t since_ms, FunctionRef<void(DocId)> visit) const {
     for (const std::string& key : changed_) {
       if (const std::optional<DocId> doc = part.segment->Find(key)) visit(*doc);
     }
-    const std::span<const DocId> due = part.segment->DueAt(expiry_ms_);
-    for (const DocId doc : due.subspan(std::min(skip, due.size()))) visit(doc);
+    part.expiries.ForEachDue(since_ms, expiry_ms_, [&visit](DocId doc, Due) {
+      visit(doc);
+      return true;
+    });
+  }
+
+  // Returns the keys whose entries are masked, but current again.
+  std::vector<std::string> FindRevived() const {
+    std::vector<std::string> keys;
+    for (const Part& part : view_) {
+      for (const DocId doc : evaluated_.at(part.segment.get()).masked) {
+        if (!part.IsDead(doc) && !std::ranges::binary_search(changed_, part.segment->key(doc)))
+          keys.emplace_back(part.segment->key(doc));
+      }
+    }
+    return keys;
+  }
+
+  // Adds the changed documents of the part to those that `known` has masked.
+  void NoteMasked(const Part& part, Evaluated* known) const {
+    std::vector<DocId>& masked = known->masked;
+    for (const std::string& key : changed_) {
+      if (const std::optional<DocId> doc = part.segment->Find(key)) masked.push_back(*doc);
+    }
+    std::erase_if(masked, [&part](DocId doc) { return part.IsDead(doc); });
+    std::ranges::sort(masked);
+    masked.erase(std::unique(masked.begin(), masked.end()), masked.end());
   }
 
   // Returns the part without its stale documents and those of unserved slots. The result may point
@@ -310,7 +375,7 @@ class LocalQuery {
       view.dead = storage;
       storage->Add(doc);
     };
-    ForEachStale(part, part.dead_due, exclude);
+    ForEachStale(part, INT64_MIN, exclude);
     if (slots_version_ != 0 && (*part.slots & unserved_).any()) {
       for (DocId doc = 0; doc < part.segment->size(); ++doc) {
         if (unserved_[part.segment->slot(doc)]) exclude(doc);
@@ -320,13 +385,12 @@ class LocalQuery {
   }
 
   // Gathers the statistics of step 1, so that scores do not depend on how far the indexer is.
-  Status Weigh(bool scored) {
+  Status Weigh() {
+    if (!NeedsScores(request_)) return {};
     std::vector<SegmentView> views;
     std::deque<Bitmap> bitmaps;
     std::shared_ptr<const Segment> changed;
-    if (scored) {
-      for (const Part& part : view_) views.push_back(WithoutStale(part, &bitmaps.emplace_back()));
-    }
+    for (const Part& part : view_) views.push_back(WithoutStale(part, &bitmaps.emplace_back()));
     if (!documents_.empty()) {
       KIWI_ASSIGN_OR_RETURN(changed, Segment::Build(schema_, documents_, stop_));
       views.push_back({.segment = changed.get()});
@@ -349,7 +413,9 @@ class LocalQuery {
       KIWI_ASSIGN_OR_RETURN(Matches matches,
                             Evaluate(request_, WithoutStale(part, &storage), statistics_,
                                      request_.depth() + margin_, stop));
-      evaluated_.emplace(part.segment.get(), Evaluated{part, expiry_ms_, std::move(matches)});
+      const auto added =
+          evaluated_.emplace(part.segment.get(), Evaluated{part, expiry_ms_, std::move(matches)});
+      NoteMasked(part, &added.first->second);
     }
     return {};
   }
@@ -365,49 +431,146 @@ class LocalQuery {
       if (known->part.dead != nullptr) died.Subtract(*known->part.dead);
       died.ForEach(mask);
     }
-    ForEachStale(part, part.segment->DueAt(known->expiry_ms).size(),
-                 [&mask](DocId doc) { mask(doc); });
+    int64_t since_ms = known->expiry_ms;
+    if (!part.expiries.SameAs(known->part.expiries)) {
+      known->part.expiries.ForEachDue(
+          INT64_MIN, std::exchange(since_ms, INT64_MIN), [&](DocId doc, Due) {
+            if (!keyspace::HasPassed(part.expiries.Of(doc).at_ms, expiry_ms_))
+              known->masked.push_back(doc);
+            return true;
+          });
+    }
+    ForEachStale(part, since_ms, [&mask](DocId doc) { mask(doc); });
+    NoteMasked(part, known);
     known->part = part;
     known->expiry_ms = expiry_ms_;
     return known->matches.HasBest(request_.depth());
   }
 
-  // Fills `documents_`.
-  Status CopyChanged(const Db& db) {
-    documents_.clear();
-    size_t bytes = 0;
+  // Adds the documents of *keys to `documents_`. With `keeps_entries`, it instead removes a key
+  // from the list if the view's entry is as good, as it is after EXPIRE.
+  Status CopyChanged(const Db& db, std::vector<std::string>* keys, bool keeps_entries) {
     const int64_t end_ns = QueryClockNs() + kChangedNsMax;
-    for (const std::string& key : changed_) {
+    for (std::string& key : std::exchange(*keys, {})) {
       if (options_.held == nullptr && QueryClockNs() > end_ns) return TooMuchChanged();
-      const Object* const object = db.FindNoTouch(key);
+      const Object* const object = db.FindNoTouch(keys->emplace_back(std::move(key)));
       if (object == nullptr || !IsCovered(schema_, *object) || unserved_[object->Slot()]) continue;
       db.NoteAllFields(*object);
       Result<Document> document = CopyDocument(schema_, *object, expiry_ms_);
       if (!stop_.Spend(object->memory_bytes())) return stop_.status();
       if (!document.ok()) continue;
-      bytes += document->memory_bytes();
-      if (bytes > kChangedBytesMax) return TooMuchChanged();
+      // An aggregation's copy lacks the expiry of a field, so such a hash always counts as changed.
+      if (const std::optional<Due> due =
+              keeps_entries ? FindUnchanged(view_, *document) : std::nullopt;
+          due && !keyspace::HasPassed(due->at_ms, expiry_ms_) &&
+          !(watch_ && object->has_expiring_fields())) {
+        keys->pop_back();
+        continue;
+      }
+      changed_bytes_ += document->memory_bytes();
+      if (changed_bytes_ > kChangedBytesMax) return TooMuchChanged();
       documents_.push_back(std::move(*document));
     }
     return {};
   }
 
+  // Adds a document to `held_`, and its size to *bytes. `object` may be null.
+  void Hold(const Db& db, std::string_view key, const Object* object, size_t* bytes) {
+    if (object == nullptr || !IsCovered(schema_, *object) || *bytes > HeldBytesMax())
+      return void(held_.try_emplace(key));
+    const bool by_cursor = options_.held == nullptr && object->has_body() &&
+                           *bytes + object->memory_bytes() > kMaxBytesAtOnce;
+    *bytes += held_.try_emplace(key, db, *object, &wanted_, by_cursor).first->second.copied_bytes();
+  }
+  // The changed documents are held too, although few of them may be returned.
+  size_t HeldBytesMax() const { return options_.bytes_max + kChangedBytesMax; }
+
+  // --- the fields of all matches ---
+  //
+  // A document that matches at the moment, and has not changed since the watch began, has matched
+  // in step 2 as well, or was queued then. So its copy exists, and is current.
+
+  // Copies the matches in the first round, and the documents that have changed since in each.
+  Status UpdateCopies() {
+    KIWI_RETURN_IF_ERROR(TakeWatched());
+    std::vector<std::string_view> keys(uncopied_.begin(), uncopied_.end());
+    if (!std::exchange(has_copies_, true)) {
+      keys.insert(keys.end(), changed_.begin(), changed_.end());
+      for (const Part& part : view_) {
+        evaluated_.at(part.segment.get()).matches.docs().ForEach([&](DocId doc) {
+          keys.push_back(part.segment->key(doc));
+          return true;
+        });
+      }
+      copies_.reserve(keys.size());
+    }
+    for (std::span<const std::string_view> rest = keys; !rest.empty();) {
+      const std::span<const std::string_view> step =
+          rest.first(std::min(rest.size(), kCopiesPerHold));
+      rest = rest.subspan(step.size());
+      KIWI_RETURN_IF_ERROR(Locked([&](const Db& db) { return HoldAll(db, step); }));
+      for (auto& [key, document] : held_) KIWI_RETURN_IF_ERROR(KeepCopy(key, document));
+      held_.clear();
+    }
+    uncopied_.clear();
+    return {};
+  }
+
+  Status TakeWatched() {
+    std::optional<std::vector<std::string>> keys = watch_->Take();
+    if (!keys) return Lags();
+    std::ranges::move(*keys, std::back_inserter(uncopied_));
+    return {};
+  }
+
+  Status HoldAll(const Db& db, std::span<const std::string_view> keys) {
+    size_t bytes = 0;
+    for (const std::string_view key : keys) Hold(db, key, db.FindNoTouch(key), &bytes);
+    return bytes > HeldBytesMax() ? AnswerTooLarge() : Status();
+  }
+
+  Status KeepCopy(std::string_view key, HeldDocument& document) {
+    constexpr size_t kCopyBytes = 112;
+    KIWI_ASSIGN_OR_RETURN(const Content content,
+                          document.TakeContent(request_, Hit(), stop_, options_.bytes_max));
+    const auto [copy, is_new] = copies_.try_emplace(std::string(key));
+    copied_bytes_ += is_new ? kCopyBytes + key.size() : 0;
+    copied_bytes_ -= std::exchange(copy->second, EncodeContent(content)).size();
+    copied_bytes_ += copy->second.size();
+    if (!stop_.Spend(256 + copy->second.size())) return stop_.status();
+    return copied_bytes_ > options_.bytes_max ? AnswerTooLarge() : Status();
+  }
+
+  // Holds the documents whose copies are outdated. Leaves *taken false if they are too many.
+  Status HoldUncopied(const Db& db, bool* taken) {
+    KIWI_RETURN_IF_ERROR(TakeWatched());
+    *taken = uncopied_.size() <= kChangedKeysMax;
+    if (!*taken) return {};
+    std::vector<std::string_view> keys(uncopied_.begin(), uncopied_.end());
+    for (const Document& document : documents_) keys.push_back(document.key);
+    return HoldAll(db, keys);
+  }
+
+  Status ReadCopy(std::string_view key, Content* content) {
+    if (const auto held = held_.find(key); held != held_.end()) {
+      KIWI_ASSIGN_OR_RETURN(*content,
+                            held->second.TakeContent(request_, Hit(), stop_, options_.bytes_max));
+      return {};
+    }
+    const auto copy = copies_.find(key);
+    content->clear();
+    return copy != copies_.end() && DecodeContent(copy->second, content) ? Status() : Lags();
+  }
+
+  // --- the fields of a page ---
+
   // Keeps every document that may end up on the page. Copies no hit, because a deep page can have a
   // million of them before it.
   Status HoldDocuments(const Db& db) {
     if (request_.no_content || request_.depth() == 0) return {};
-    // The changed documents are held too, although few of them may be returned.
-    const size_t bytes_max = options_.bytes_max + kChangedBytesMax;
     size_t bytes = 0;
-    const auto hold = [&](std::string_view key, const Object* object) {
-      if (object == nullptr || !IsCovered(schema_, *object) || bytes > bytes_max)
-        return void(held_.try_emplace(key));
-      const bool by_cursor = options_.held == nullptr && object->has_body() &&
-                             bytes + object->memory_bytes() > kMaxBytesAtOnce;
-      bytes +=
-          held_.try_emplace(key, db, *object, &wanted_, by_cursor).first->second.copied_bytes();
-    };
-    for (const Document& document : documents_) hold(document.key, db.FindNoTouch(document.key));
+    for (const Document& document : documents_)
+      Hold(db, document.key, db.FindNoTouch(document.key), &bytes);
 
     std::vector<const Matches*> rankings;
     rankings.reserve(view_.size());
@@ -423,10 +586,10 @@ class LocalQuery {
     for (size_t i = 0; i < rankings.size(); ++i) {
       for (size_t rank = begin[i]; rank < end[i]; ++rank) {
         const std::string& key = rankings[i]->hit(rank).key;
-        hold(key, db.Find(key));
+        Hold(db, key, db.Find(key), &bytes);
       }
     }
-    return bytes > bytes_max ? AnswerTooLarge() : Status();
+    return bytes > HeldBytesMax() ? AnswerTooLarge() : Status();
   }
 
   void Collect(const Matches& matches) {
@@ -434,13 +597,12 @@ class LocalQuery {
     std::ranges::move(matches.Best(request_.depth()), std::back_inserter(hits_));
   }
 
-  Status EvaluateChanged() {
+  Status EvaluateChanged(FunctionRef<Status(const Segment&, const Matches&)> use) {
     if (documents_.empty()) return {};
     KIWI_ASSIGN_OR_RETURN(const auto segment, Segment::Build(schema_, documents_, stop_));
     KIWI_ASSIGN_OR_RETURN(const Matches matches, Evaluate(request_, {.segment = segment.get()},
                                                           statistics_, request_.depth(), stop_));
-    Collect(matches);
-    return {};
+    return use(*segment, matches);
   }
 
   Result<Answer> MakeAnswer() {
@@ -481,6 +643,8 @@ class LocalQuery {
   // As of the last Observe.
   View view_;
   std::vector<std::string> changed_;  // Sorted.
+  std::vector<Document> documents_;   // Those of `changed_`, and at the moment the revived ones.
+  size_t changed_bytes_ = 0;
   int64_t expiry_ms_ = 0;
   uint64_t slots_version_ = 0;
   SlotBits unserved_;
@@ -490,9 +654,14 @@ class LocalQuery {
   std::map<const Segment*, Evaluated> evaluated_;
   std::vector<Matches> outdated_;  // Freeing these can take too long for step 3.
 
-  // As of the query's moment.
-  std::vector<Document> documents_;  // The changed ones.
-  // The keys point into documents_ and evaluated_.
+  // Only for CopyAllMatches.
+  std::optional<Index::Watch> watch_;
+  bool has_copies_ = false;
+  std::unordered_map<std::string, std::string, StringHash, std::equal_to<>> copies_;  // Encoded.
+  size_t copied_bytes_ = 0;
+  std::vector<std::string> uncopied_;  // The keys that have changed since they were copied.
+
+  // As of the query's moment. The keys point into documents_, evaluated_ and uncopied_.
   std::unordered_map<std::string_view, HeldDocument> held_;
   std::vector<Hit> hits_;
   size_t matches_ = 0;
@@ -500,9 +669,28 @@ class LocalQuery {
 
 }  // namespace
 
-Result<Answer> RunLocalQuery(commands::KeyspaceView& access, Index& index, const Request& request,
-                             const QueryOptions& options, StopCheck& stop) {
-  return LocalQuery(&access, &index, request, options, &stop).Run();
+Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,
+                                            std::span<const Request> requests,
+                                            const QueryOptions& options, StopCheck& stop) {
+  std::vector<std::unique_ptr<LocalQuery>> queries;
+  for (const Request& request : requests)
+    queries.push_back(std::make_unique<LocalQuery>(&access, &index, request, options, &stop));
+  KIWI_RETURN_IF_ERROR(LocalQuery::ReachMoment(queries));
+  std::vector<Answer> answers;
+  for (const auto& query : queries) {
+    KIWI_ASSIGN_OR_RETURN(answers.emplace_back(), query->Rank());
+  }
+  return answers;
+}
+
+Result<SlotBits> VisitLocalMatches(commands::KeyspaceView& access, Index& index,
+                                   const Request& request, const QueryOptions& options,
+                                   StopCheck& stop,
+                                   FunctionRef<Status(const MatchedSegment&)> visit) {
+  const auto query = std::make_unique<LocalQuery>(&access, &index, request, options, &stop);
+  query->CopyAllMatches();
+  KIWI_RETURN_IF_ERROR(LocalQuery::ReachMoment({&query, 1}));
+  return query->Visit(visit);
 }
 
 }  // namespace kiwi::search

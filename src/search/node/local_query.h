@@ -12,6 +12,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <span>
 #include <vector>
 
 #include "base/status.h"
@@ -40,15 +41,18 @@ struct QueryOptions {
   uint64_t* busy_version = nullptr;  // Receives the argument for Await after kBusy. May be null.
 };
 
-struct Answer {
-  size_t total = 0;
-  std::vector<Hit> hits = {};
-  std::vector<Content> contents = {};  // Indexed by Hit::origin. Empty for NOCONTENT.
-  SlotBits slots = {};                 // The slots that this shard served at the query's moment.
-};
+// These return kBusy if the index is being built, lags too far, or has been dropped.
 
-// Returns kBusy if the index is being built, lags too far, or has been dropped.
-Result<Answer> RunLocalQuery(commands::KeyspaceView& access, Index& index, const Request& request,
-                             const QueryOptions& options, StopCheck& stop);
+// Runs searches at one common moment, and returns an answer for each.
+Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,
+                                            std::span<const Request> requests,
+                                            const QueryOptions& options, StopCheck& stop);
+// Visits all matches of a search whose LIMIT is 0, and returns the slots of Answer. If the search
+// returns fields, it copies them between the steps 2 and 3, in short holds of the stripes. Step 3
+// then copies only the documents that have changed since.
+Result<SlotBits> VisitLocalMatches(commands::KeyspaceView& access, Index& index,
+                                   const Request& request, const QueryOptions& options,
+                                   StopCheck& stop,
+                                   FunctionRef<Status(const MatchedSegment&)> visit);
 
 }  // namespace kiwi::search

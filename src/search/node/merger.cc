@@ -118,6 +118,10 @@ bool Merger::Merge(Index& index, size_t bytes_max) {
     if (bytes <= kSmallMergeBytes || MachineHasRoom(2 * bytes)) break;
   }
   parts.clear();
+  if (sources.empty() && index.settling() && merging_.empty() && index.state().built) {
+    index.NoteSettled();
+    catalog_.ChargeMemory();
+  }
   if (sources.empty()) return false;
 
   std::vector<SegmentView> views;

@@ -1,5 +1,6 @@
 #include "search/node/replies.h"
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -83,6 +84,59 @@ void ReplyHit(const Request& request, const Answer& answer, const Hit& hit, Repl
   }
 }
 
+// Writes the frame of a result in RESP3. `write` must begin the map of an entry, and leave room for
+// one more pair.
+void ReplyResults(uint64_t total, size_t count, ReplyWriter& reply,
+                  FunctionRef<void(size_t)> write) {
+  reply.Map(5);
+  reply.Simple("attributes");
+  reply.Array(0);
+  reply.Simple("format");
+  reply.Simple("STRING");
+  reply.Simple("results");
+  reply.Array(count);
+  for (size_t i = 0; i < count; ++i) {
+    write(i);
+    reply.Simple("values");
+    reply.Array(0);
+  }
+  reply.Simple("total_results");
+  reply.Integer(static_cast<int64_t>(total));
+  reply.Simple("warning");
+  reply.Array(0);
+}
+
+void ReplyValue(const Value& value, ReplyWriter& reply) {
+  if (value.list() == nullptr)
+    return value.text() != nullptr ? reply.Bulk(*value.text()) : reply.Null();
+  reply.Array(value.list()->size());
+  for (const Value& element : *value.list()) ReplyValue(element, reply);
+}
+
+// Writes the rows of a final result as maps. The reply is well formed even if the table, which may
+// come from another node, is not.
+class RowWriter {
+ public:
+  RowWriter(const Table& table, ReplyWriter* reply)
+      : reply_(*reply), rest_(table.rows), count_(std::min(table.count, rest_.size())) {}
+
+  size_t count() const { return count_; }
+  void WriteNext() {
+    Value row;
+    const size_t pairs = row.Decode(&rest_) && row.list() != nullptr ? row.list()->size() / 2 : 0;
+    reply_.Map(pairs);
+    for (size_t i = 0; i < 2 * pairs; ++i) ReplyValue((*row.list())[i], reply_);
+  }
+  void WriteAll() {
+    for (size_t i = 0; i < count_; ++i) WriteNext();
+  }
+
+ private:
+  ReplyWriter& reply_;
+  std::string_view rest_;
+  const size_t count_;
+};
+
 void ReplyDefinition(const Schema& schema, ReplyWriter& reply) {
   MapReply map(&reply);
   map.Add("key_type").Bulk(schema.on_json ? "JSON" : "HASH");
@@ -102,7 +156,7 @@ void ReplyAttribute(const Field& field, ReplyWriter& reply) {
     map.Add("SEPARATOR").Bulk({&field.separator, field.separator == 0 ? 0U : 1U});
   if (const VectorOptions& vector = field.vector; field.type == FieldType::kVector) {
     map.Add("algorithm").Bulk(vector.hnsw ? "HNSW" : "FLAT");
-    map.Add("data_type").Bulk("FLOAT32");
+    map.Add("data_type").Bulk(NameOf(vector.type));
     map.Count("dim", vector.dimensions);
     map.Add("distance_metric").Bulk(NameOf(vector.metric));
     if (vector.hnsw) map.Count("M", vector.m);
@@ -154,23 +208,44 @@ void ReplyAnswer(const Request& request, const Answer& answer, ReplyWriter& repl
     for (const Hit& hit : answer.hits) ReplyHit(request, answer, hit, reply);
     return;
   }
-  reply.Map(5);
-  reply.Simple("attributes");
-  reply.Array(0);
-  reply.Simple("format");
-  reply.Simple("STRING");
-  reply.Simple("results");
-  reply.Array(answer.hits.size());
-  for (const Hit& hit : answer.hits) {
+  ReplyResults(answer.total, answer.hits.size(), reply, [&](size_t i) {
     reply.Map(parts + 1);
-    ReplyHit(request, answer, hit, reply);
-    reply.Simple("values");
-    reply.Array(0);
+    ReplyHit(request, answer, answer.hits[i], reply);
+  });
+}
+
+void ReplyTable(const Table& table, ReplyWriter& reply) {
+  RowWriter rows(table, &reply);
+  if (!reply.resp3()) {
+    reply.Array(1 + rows.count());
+    reply.Integer(static_cast<int64_t>(table.total));
+    return rows.WriteAll();
   }
-  reply.Simple("total_results");
-  reply.Integer(static_cast<int64_t>(answer.total));
-  reply.Simple("warning");
+  ReplyResults(table.total, rows.count(), reply, [&](size_t) {
+    reply.Map(2);
+    reply.Simple("extra_attributes");
+    rows.WriteNext();
+  });
+}
+
+void ReplyHybrid(const Table& table, double elapsed_ms, ReplyWriter& reply) {
+  RowWriter rows(table, &reply);
+  reply.Map(4);
+  reply.Bulk("total_results");
+  reply.Integer(static_cast<int64_t>(table.total));
+  reply.Bulk("results");
+  reply.Array(rows.count());
+  rows.WriteAll();
+  reply.Bulk("warnings");
   reply.Array(0);
+  reply.Bulk("execution_time");
+  reply.Double(elapsed_ms);
+}
+
+void ReplyTagValues(const Table& table, ReplyWriter& reply) {
+  reply.Set(table.count);
+  Value row;
+  for (std::string_view in = table.rows; row.Decode(&in);) ReplyValue(row.list()->back(), reply);
 }
 
 // Clients read the fields up to cursor_stats by position, so those that mean nothing here are kept,

@@ -4,6 +4,7 @@
 #include <string_view>
 
 #include "net/resp/reply_writer.h"
+#include "search/aggregate/execution.h"
 #include "search/language/request.h"
 #include "search/language/schema.h"
 #include "search/node/index.h"
@@ -15,5 +16,10 @@ namespace kiwi::search {
 void ReplyAnswer(const Request& request, const Answer& answer, resp::ReplyWriter& reply);
 void ReplyInfo(std::string_view name, const Schema& schema, const IndexInfo& info,
                resp::ReplyWriter& reply);
+
+// These write the final results of FT.AGGREGATE or its cursor, of FT.HYBRID, and of FT.TAGVALS.
+void ReplyTable(const Table& table, resp::ReplyWriter& reply);
+void ReplyHybrid(const Table& table, double elapsed_ms, resp::ReplyWriter& reply);
+void ReplyTagValues(const Table& table, resp::ReplyWriter& reply);
 
 }  // namespace kiwi::search

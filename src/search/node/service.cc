@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/text.h"
 #include "commands/shared_state.h"
+#include "search/aggregate/rows.h"
 
 namespace kiwi::search {
 namespace {
@@ -43,12 +44,15 @@ std::string DescribeBuild(const Indexes& indexes, bool loading) {
 }  // namespace
 
 Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
-                 runtime::Runtime* runtime, const std::string& data_dir)
+                 request::Admission* admission, peers::PeerCalls* peers, runtime::Runtime* runtime,
+                 const std::string& data_dir)
     : keyspace_(*keyspace),
       access_(*access),
+      admission_(*admission),
       catalog_(keyspace, data_dir + "/" + kCrashFileName),
       merger_(keyspace, &catalog_, runtime),
-      indexer_(keyspace, &catalog_, &merger_, runtime) {
+      indexer_(keyspace, &catalog_, &merger_, runtime),
+      cursors_(peers, runtime) {
   // A shutdown ends all waits. Running queries get another second.
   runtime->OnStop(runtime::Phase::kBeforeDrain, [this] {
     stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
@@ -68,6 +72,7 @@ void Service::Tick() {
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
   if (!indexes->empty() && !(indexer_.started() && merger_.started())) WakeThreads();
   for (const std::shared_ptr<Index>& index : *indexes) index->ResumeAll();
+  cursors_.DropIdle();
   permits_.Tick(stop_ns_ == INT64_MAX ? SystemClock().MonotonicNs() : INT64_MAX);
 }
 
@@ -92,6 +97,7 @@ void Service::OnRecordsReplaced() {
 
 void Service::OnCatalogChanged() {
   keyspace_.set_document_listener(catalog_.empty() ? nullptr : this);
+  admission_.SetThrottle(catalog_.empty() ? nullptr : this);
   catalog_.ChargeMemory();
   WakeThreads();
 }
@@ -104,6 +110,13 @@ void Service::OnDocumentsReplaced() {
   for (const auto indexes = catalog_.enabled(); const std::shared_ptr<Index>& index : *indexes)
     index->Restart();
   OnCatalogChanged();
+}
+
+bool Service::Delays(int db, std::string_view key) const {
+  const auto covers = [key](const std::shared_ptr<Index>& index) {
+    return index->schema()->Covers(key);
+  };
+  return db == 0 && std::ranges::any_of(*catalog_.enabled(), covers);
 }
 
 void Service::WakeThreads() {
@@ -126,20 +139,55 @@ std::vector<std::string> Service::Names() const {
   return names;
 }
 
-Result<Answer> Service::Search(Index& index, const Request& request, const QueryOptions& options) {
+Status Service::Run(const QueryOptions& options, FunctionRef<Status(StopCheck&)> query) {
   QueryPermits::Claim claim(&permits_, options.patience.since_ns);
   StopCheck stop([&] {
     const int64_t now_ns = SystemClock().MonotonicNs();
     return now_ns >= stop_ns_ || options.patience.EndedAt(now_ns) ||
            (options.held == nullptr && !claim.Extend());
   });
-  Result<Answer> answer = RunLocalQuery(access_, index, request, options, stop);
+  Status status = query(stop);
   if (claim.refused()) {
     if (options.busy_version != nullptr) *options.busy_version = kLacksPermit;
-    answer = Status(StatusCode::kBusy, std::string(stop.status().message()));
+    status = Status(StatusCode::kBusy, std::string(stop.status().message()));
   }
-  if (answer.status().code() != StatusCode::kBusy || stop_ns_ == INT64_MAX) return answer;
-  return Status(StatusCode::kUnavailable, std::string(answer.status().message()));
+  if (status.code() != StatusCode::kBusy || stop_ns_ == INT64_MAX) return status;
+  return {StatusCode::kUnavailable, std::string(status.message())};
+}
+
+Result<std::vector<Answer>> Service::Search(Index& index, std::span<const Request> searches,
+                                            const QueryOptions& options) {
+  std::vector<Answer> answers;
+  KIWI_RETURN_IF_ERROR(Run(options, [&](StopCheck& stop) -> Status {
+    KIWI_ASSIGN_OR_RETURN(answers, RunLocalQueries(access_, index, searches, options, stop));
+    return {};
+  }));
+  return answers;
+}
+
+Result<Table> Service::Aggregate(Index& index, const Plan& plan, const QueryOptions& options,
+                                 SlotBits* slots) {
+  Table table;
+  KIWI_RETURN_IF_ERROR(Run(options, [&](StopCheck& stop) -> Status {
+    Execution execution(&plan,
+                        options.for_merging ? Execution::Role::kShard : Execution::Role::kWhole,
+                        options.bytes_max, &stop);
+    if (plan.ranked) {
+      KIWI_ASSIGN_OR_RETURN(const std::vector<Answer> pages,
+                            RunLocalQueries(access_, index, plan.searches, options, stop));
+      *slots = pages[0].slots;
+      KIWI_RETURN_IF_ERROR(AddRankedRows(plan, pages, execution));
+    } else {
+      const auto add = [&](const MatchedSegment& matched) {
+        return AddMatchedRows(plan, matched, execution, stop);
+      };
+      KIWI_ASSIGN_OR_RETURN(
+          *slots, VisitLocalMatches(access_, index, plan.searches[0], options, stop, add));
+    }
+    KIWI_ASSIGN_OR_RETURN(table, execution.Finish());
+    return {};
+  }));
+  return table;
 }
 
 Result<IndexInfo> Service::Describe(Index& index, const QueryOptions& options) {
@@ -151,8 +199,8 @@ Result<IndexInfo> Service::Describe(Index& index, const QueryOptions& options) {
   }
   constexpr std::string_view kCountAll[] = {"*", "LIMIT", "0", "0"};
   KIWI_ASSIGN_OR_RETURN(const Request request, ParseRequest(index.schema(), kCountAll));
-  const Result<Answer> all = Search(index, request, options);
-  if (all.ok()) info.documents = all->total;
+  const Result<std::vector<Answer>> all = Search(index, {&request, 1}, options);
+  if (all.ok()) info.documents = all->front().total;
   return all.ok() || info.building() ? Result<IndexInfo>(std::move(info)) : all.status();
 }
 

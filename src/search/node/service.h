@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -17,8 +18,11 @@
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/records.h"
+#include "request/admission.h"
+#include "search/aggregate/execution.h"
 #include "search/language/request.h"
 #include "search/node/catalog.h"
+#include "search/node/cursors.h"
 #include "search/node/index.h"
 #include "search/node/indexer.h"
 #include "search/node/local_query.h"
@@ -28,11 +32,14 @@
 namespace kiwi::search {
 
 // The class is thread-safe, except where noted.
-class Service final : private keyspace::RecordListener, private keyspace::DocumentListener {
+class Service final : private keyspace::RecordListener,
+                      private keyspace::DocumentListener,
+                      private request::WriteThrottle {
  public:
   // Construct this before the first entry is applied, and destroy it after the last. `access` locks
   // `keyspace` for queries. The pointers must outlive this object.
-  Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access, runtime::Runtime* runtime,
+  Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
+          request::Admission* admission, peers::PeerCalls* peers, runtime::Runtime* runtime,
           const std::string& data_dir);
 
   // Begins to build the indexes. Call this after the replay of the log, which it would slow down.
@@ -47,7 +54,13 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   std::vector<std::string> Names() const;
   // Runs a query whose schema is the index's. The message of an error is the reply for the client.
   // After kBusy, the caller may wait with Await, and must then Find the index again.
-  Result<Answer> Search(Index& index, const Request& request, const QueryOptions& options);
+  // The searches share one moment.
+  Result<std::vector<Answer>> Search(Index& index, std::span<const Request> searches,
+                                     const QueryOptions& options);
+  // Runs a plan like a search, and stores Answer::slots in *slots. QueryOptions::for_merging asks
+  // for a shard's part of a plan that is not ranked.
+  Result<Table> Aggregate(Index& index, const Plan& plan, const QueryOptions& options,
+                          SlotBits* slots);
   // Counts the documents exactly, like a query. During a long build it reports the progress
   // instead. Errors are those of Search.
   Result<IndexInfo> Describe(Index& index, const QueryOptions& options);
@@ -56,6 +69,8 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   // first Tick after its patience has ended. `version` comes from QueryOptions::busy_version.
   void Await(Index& index, uint64_t version, const Patience& patience,
              std::function<void()> resume);
+
+  Cursors& cursors() { return cursors_; }
 
   // Only the health thread may call this.
   void CheckConditions(health::ConditionList& out);
@@ -69,15 +84,22 @@ class Service final : private keyspace::RecordListener, private keyspace::Docume
   bool FallsBehind() const override { return indexer_.FallsBehind(); }
   void GiveWay() override { indexer_.GiveWay(); }
 
+  bool engaged() const override { return indexer_.DelaysWriters(); }
+  bool Delays(int db, std::string_view key) const override;
+
+  // Runs `query` under a permit, with a check that stops it at its deadline.
+  Status Run(const QueryOptions& options, FunctionRef<Status(StopCheck&)> query);
   void OnCatalogChanged();
   void WakeThreads();
 
   keyspace::Keyspace& keyspace_;
   commands::KeyspaceView& access_;
+  request::Admission& admission_;
   Catalog catalog_;
   Merger merger_;
   Indexer indexer_;
   QueryPermits permits_;
+  Cursors cursors_;
   std::atomic<bool> started_{false};
   std::atomic<int64_t> stop_ns_{INT64_MAX};  // When queries must end, because of a shutdown.
   // Holds until a check of the conditions finds the node ready apart from its indexes. An index

@@ -7,6 +7,7 @@
 #include "base/coding.h"
 #include "base/fields.h"
 #include "base/hash.h"
+#include "search/aggregate/rows.h"
 #include "search/index/content.h"
 #include "search/index/hits.h"
 
@@ -20,30 +21,13 @@ Status MalformedShardReply() {
   return {StatusCode::kSerialization, "ERR another shard has sent a malformed reply"};
 }
 
-bool DecodeContent(std::string_view in, Content* content) {
-  while (!in.empty()) {
-    std::string_view name;
-    std::string_view value;
-    if (!GetLengthPrefixed(&in, &name) || !GetLengthPrefixed(&in, &value)) return false;
-    content->emplace_back(name, value);
-  }
-  return true;
-}
-
 }  // namespace
 
 Result<std::string> EncodeAnswer(const Request& request, const Answer& answer) {
   std::string out;
   PutVarint(&out, answer.total);
-  std::string fields;
   for (const Hit& hit : answer.hits) {
-    fields.clear();
-    if (!request.no_content) {
-      for (const auto& [name, value] : answer.contents[hit.origin]) {
-        PutLengthPrefixed(&fields, name);
-        PutLengthPrefixed(&fields, value);
-      }
-    }
+    const std::string fields = request.no_content ? "" : EncodeContent(answer.contents[hit.origin]);
     EncodeHit(hit, &out);
     if (out.size() + fields.size() > kShardAnswerBytesMax) {
       return Status(StatusCode::kInvalidArgument,
@@ -81,6 +65,32 @@ Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> 
     if (!DecodeContent(encoded, &answer.contents.emplace_back())) return MalformedShardReply();
   }
   return answer;
+}
+
+Result<Table> MergeTables(const Plan& plan, std::span<const ShardReply> replies, size_t bytes_max,
+                          StopCheck& stop) {
+  Execution execution(&plan, plan.ranked ? Execution::Role::kWhole : Execution::Role::kMerge,
+                      bytes_max, &stop);
+  if (!plan.ranked) {
+    for (const ShardReply& reply : replies) {
+      const std::optional<Table> part = Decode<Table>(reply.body);
+      KIWI_RETURN_IF_ERROR(part && part->total <= kShardMatchesMax ? execution.Merge(*part)
+                                                                   : MalformedShardReply());
+    }
+    return execution.Finish();
+  }
+  std::vector<Answer> pages;
+  for (const Request& search : plan.searches) {
+    std::vector<ShardReply> own(replies.begin(), replies.end());
+    for (ShardReply& reply : own) {
+      const auto bodies = Decode<std::vector<std::string_view>>(reply.body);
+      if (!bodies || bodies->size() != plan.searches.size()) return MalformedShardReply();
+      reply.body = (*bodies)[pages.size()];
+    }
+    KIWI_ASSIGN_OR_RETURN(pages.emplace_back(), MergeAnswers(search, own));
+  }
+  KIWI_RETURN_IF_ERROR(AddRankedRows(plan, pages, execution));
+  return execution.Finish();
 }
 
 Result<IndexInfo> MergeInfos(std::span<const ShardReply> replies) {

@@ -15,6 +15,7 @@
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/node/store.h"
+#include "search/aggregate/execution.h"
 #include "search/language/request.h"
 #include "search/node/index.h"
 #include "search/node/local_query.h"
@@ -28,17 +29,18 @@ inline constexpr std::string_view kSmallerPageAdvice =
 
 struct ShardRequest {
   // The numbers are part of the wire format.
-  enum class Kind : uint8_t { kSearch = 0, kInfo = 1, kDelete = 2 };
+  enum class Kind : uint8_t { kSearch = 0, kInfo = 1, kDelete = 2, kPlan = 3 };
   // Caps TIMEOUT, because nobody notices if the client of a suspended command disconnects.
   static constexpr int64_t kTimeoutMsMax = 60'000;
 
   bool Valid() const {
-    return kind <= Kind::kDelete && timeout_ms >= 0 && timeout_ms <= kTimeoutMsMax &&
-           priority >= scheduler::Priority::kHigh && priority <= scheduler::Priority::kLow;
+    return kind <= Kind::kPlan && plan <= PlanKind::kTagValues && timeout_ms >= 0 &&
+           timeout_ms <= kTimeoutMsMax && priority >= scheduler::Priority::kHigh &&
+           priority <= scheduler::Priority::kLow;
   }
   static auto Fields(auto& r) {
     return std::tie(r.kind, r.index, r.definition, r.timeout_ms, r.priority, r.args, r.actor,
-                    r.cursor, r.notes_access);
+                    r.cursor, r.notes_access, r.plan);
   }
 
   Kind kind = Kind::kSearch;
@@ -46,10 +48,11 @@ struct ShardRequest {
   uint64_t definition = 0;  // Index::checksum() on the client's node.
   int64_t timeout_ms = 0;
   scheduler::Priority priority = scheduler::Priority::kNormal;
-  std::vector<std::string> args = {};  // For kSearch: the query and its options.
+  std::vector<std::string> args = {};  // For kSearch and kPlan: those after the index's name.
   shards::Actor actor = {};            // The user whose permissions the client's node has checked.
   uint64_t cursor = 0;                 // For kDelete: 0, or the cursor of the previous reply.
-  bool notes_access = true;            // For kSearch; see QueryOptions.
+  bool notes_access = true;            // See QueryOptions.
+  PlanKind plan = PlanKind::kAggregate;
 };
 
 // A shard sends a status instead of this reply if a later attempt may succeed. kNotFound then means
@@ -60,7 +63,9 @@ struct ShardReply {
   shards::SlotSet slots = {};  // The slots whose keys the reply covers.
   std::string error = {};      // If set, the error for the client.
   uint64_t cursor = 0;         // Not 0 if a deletion has further steps.
-  std::string_view body = {};  // The result of EncodeAnswer, or an encoded IndexInfo.
+  // The result of EncodeAnswer, or an encoded IndexInfo. For a plan, an encoded Table, or if it is
+  // ranked, an encoded list with a result of EncodeAnswer for each search.
+  std::string_view body = {};
 };
 
 // The reply is an encoded ShardReply. It stays encoded, because it may be too large to copy on the
@@ -75,6 +80,8 @@ Result<std::string> EncodeAnswer(const Request& request, const Answer& answer);
 // These merge replies whose slots do not overlap, and fail with the error for the client if one is
 // malformed. MergeAnswers returns the page.
 Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies);
+Result<Table> MergeTables(const Plan& plan, std::span<const ShardReply> replies, size_t bytes_max,
+                          StopCheck& stop);
 Result<IndexInfo> MergeInfos(std::span<const ShardReply> replies);
 
 }  // namespace kiwi::search

@@ -71,6 +71,9 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
 
   // Stores the reply's slots in slots_, and returns its body. Errors are those of Service::Search.
   Result<std::string> Read(Index& index, QueryOptions options);
+  // Works like Read, and returns a body for each search.
+  Result<std::vector<std::string>> Search(Index& index, std::span<const Request> searches,
+                                          const QueryOptions& options);
   void Delete(const Index& index);
   // Stores the served slots in slots_, for an operation that does not report its own.
   void NoteSlots();
@@ -144,11 +147,36 @@ Result<std::string> ShardResponder::Job::Read(Index& index, QueryOptions options
   }
   const std::vector<std::string_view> args(request_.args.begin(), request_.args.end());
   if (args.empty()) return Status(StatusCode::kInvalidArgument, "ERR the query is missing");
-  KIWI_ASSIGN_OR_RETURN(const Request query, ParseRequest(index.schema(), args));
   options.for_merging = true;
-  KIWI_ASSIGN_OR_RETURN(const Answer answer, service_.Search(index, query, options));
-  slots_ = SlotsWhere([&answer](uint16_t slot) { return answer.slots[slot]; });
-  return EncodeAnswer(query, answer);
+  if (request_.kind == ShardRequest::Kind::kSearch) {
+    KIWI_ASSIGN_OR_RETURN(const Request search, ParseRequest(index.schema(), args));
+    KIWI_ASSIGN_OR_RETURN(std::vector<std::string> bodies, Search(index, {&search, 1}, options));
+    return std::move(bodies[0]);
+  }
+  KIWI_ASSIGN_OR_RETURN(const Plan plan, ParsePlan(request_.plan, index.schema(), args));
+  if (plan.ranked) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> bodies,
+                          Search(index, plan.searches, options));
+    return Encode(bodies);
+  }
+  options.bytes_max = kShardAnswerBytesMax;
+  SlotBits served;
+  KIWI_ASSIGN_OR_RETURN(const Table table, service_.Aggregate(index, plan, options, &served));
+  slots_ = SlotsWhere([&served](uint16_t slot) { return served[slot]; });
+  return Encode(table);
+}
+
+Result<std::vector<std::string>> ShardResponder::Job::Search(Index& index,
+                                                             std::span<const Request> searches,
+                                                             const QueryOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<Answer> answers,
+                        service_.Search(index, searches, options));
+  slots_ = SlotsWhere([&answers](uint16_t slot) { return answers[0].slots[slot]; });
+  std::vector<std::string> bodies;
+  for (size_t i = 0; i < answers.size(); ++i) {
+    KIWI_ASSIGN_OR_RETURN(bodies.emplace_back(), EncodeAnswer(searches[i], answers[i]));
+  }
+  return bodies;
 }
 
 void ShardResponder::Job::Delete(const Index& index) {

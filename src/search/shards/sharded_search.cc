@@ -1,5 +1,7 @@
 #include "search/shards/sharded_search.h"
 
+#include <algorithm>
+#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <functional>
@@ -12,11 +14,13 @@
 #include "commands/core/detached.h"
 #include "commands/core/session_view.h"
 #include "search/node/replies.h"
+#include "search/node/service.h"
 
 namespace kiwi::search {
 namespace {
 
 constexpr runtime::Duration kGatherPeriod = 10ms;
+constexpr int64_t kCursorWaitMs = 6000;
 
 }  // namespace
 
@@ -35,6 +39,12 @@ ShardedSearch::ShardedSearch(const shards::LocalShard& local, shards::ChangeForw
                              commands::ServerView* server, scheduler::PriorityChannel* channel)
     : local_(local), forwarder_(*forwarder), responder_(local, server, channel) {
   server->sharded_search = this;
+  local.bus->Serve(
+      kReadCursor,
+      [server](const CursorRequest& request) {
+        return server->search->cursors().ReadHere(request);
+      },
+      server->peers->service());
 }
 
 void ShardedSearch::Search(commands::Context& ctx, const IndexRef& index, const Request& request) {
@@ -54,6 +64,54 @@ void ShardedSearch::Describe(commands::Context& ctx, const IndexRef& index) {
   const Result<IndexInfo> info = MergeInfos(*replies);
   info.ok() ? ReplyInfo(index->name(), *index->schema(), *info, ctx.reply)
             : ctx.reply.Error(info.status().message());
+}
+
+std::optional<Table> ShardedSearch::Aggregate(commands::Context& ctx, const IndexRef& index,
+                                              PlanKind kind, const Plan& plan) {
+  const int64_t timeout_ms = std::min(plan.searches[0].timeout_ms, ShardRequest::kTimeoutMsMax);
+  const auto replies = Collect(ctx, index,
+                               {.kind = ShardRequest::Kind::kPlan,
+                                .timeout_ms = timeout_ms,
+                                .args = {ctx.args.begin() + 2, ctx.args.end()},
+                                .notes_access = ctx.db.access().notes_access,
+                                .plan = kind});
+  if (!replies) return std::nullopt;
+  StopCheck stop([this, end_ms = local_.NowMs() + timeout_ms] {
+    return local_.NowMs() >= end_ms || local_.stopping();
+  });
+  Result<Table> table =
+      MergeTables(plan, *replies, std::min(kContentBytesMax, ctx.detached->reply_bytes_max), stop);
+  if (table.ok()) return *std::move(table);
+  ctx.reply.Error(table.status().message());
+  return std::nullopt;
+}
+
+CursorPage ShardedSearch::ReadForeignCursor(const CursorRequest& request) {
+  // The wait ends with the first node that has the cursor, or once the last callback is destroyed.
+  struct Tally {
+    ~Tally() { End(CursorPage()); }
+    void End(CursorPage page) {
+      if (!ended.exchange(true)) done(std::move(page));
+    }
+    std::function<void(Result<CursorPage>)> done;
+    std::atomic<bool> ended{false};
+  };
+  runtime::Future<Result<CursorPage>> found;
+  auto tally = std::make_shared<Tally>();
+  tally->done = found.Completion();
+  for (const auto state = local_.store->state();
+       const shards::ShardInfo& shard : state->directory.shards) {
+    if (!Cursors::BelongsTo(request.id, shard.id)) continue;
+    for (const shards::NodeInfo& node : shard.nodes) {
+      local_.bus->Call({node.address, shard.id}, kReadCursor, request,
+                       [tally](Result<CursorPage> page) {
+                         if (page.ok() && page->conclusive) tally->End(*std::move(page));
+                       });
+    }
+  }
+  tally.reset();
+  Result<CursorPage> page = found.Wait(local_.After(kCursorWaitMs));
+  return page.ok() ? *std::move(page) : CursorPage();
 }
 
 bool ShardedSearch::DeleteDocuments(commands::Context& ctx, const IndexRef& index) {

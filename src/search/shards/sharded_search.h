@@ -1,4 +1,5 @@
-// Runs FT.SEARCH, FT.INFO and the deletion of FT.DROPINDEX DD on all shards (README.md).
+// Runs searches, aggregations, FT.INFO and the deletion of FT.DROPINDEX DD on all shards
+// (README.md).
 #pragma once
 
 #include <memory>
@@ -12,6 +13,7 @@
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "search/language/request.h"
+#include "search/node/cursors.h"
 #include "search/node/index.h"
 #include "search/shards/gather.h"
 #include "search/shards/messages.h"
@@ -35,9 +37,17 @@ class ShardedSearch {
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
   void Search(commands::Context& ctx, const IndexRef& index, const Request& request);
   void Describe(commands::Context& ctx, const IndexRef& index);
+  // Works like Search, but returns the final result instead of replying with it.
+  std::optional<Table> Aggregate(commands::Context& ctx, const IndexRef& index, PlanKind kind,
+                                 const Plan& plan);
   // Works like Search, but returns true without a reply once all documents are deleted. It fails
   // if another index has taken the name while the call was suspended.
   bool DeleteDocuments(commands::Context& ctx, const IndexRef& index);
+
+  shards::ShardId shard() const { return local_.store->state()->id; }
+  // Asks the nodes of the other shard on which the cursor was opened. The caller must be able to
+  // wait.
+  CursorPage ReadForeignCursor(const CursorRequest& request);
 
  private:
   struct Call;

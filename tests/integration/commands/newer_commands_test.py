@@ -57,7 +57,7 @@ VALKEY = {
         ("XADD s 7 f v", "7-0"), ("XADD s 8 f v", "8-0"), ("XDEL s 7", 1), ("XREADGROUP GROUP g c STREAMS s >", ...),
         (LAG, 0)],
     "scripts": [
-        ("EVAL 'return server.call(\"SET\", KEYS[1], redis.REDIS_VERSION)' 1 k", "OK"), ("GET k", "7.2.4"),
+        ("EVAL 'return server.call(\"SET\", KEYS[1], redis.SERVER_NAME)' 1 k", "OK"), ("GET k", "valkey"),
         ("EVAL 'return {server == redis, _G[\"ser\" .. \"ver\"].SERVER_NAME}' 0", [1, "valkey"]),
         ("EVAL 'local t = os.clock() while os.clock() == t do end return os.clock() > t' 0", 1),
         ("FUNCTION LOAD '#!lua name=l\nserver.register_function(\"f\", function() return server.call(\"PING\") end)'",

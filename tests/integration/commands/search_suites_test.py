@@ -1,4 +1,4 @@
-"""`make suite NAME=search-suites SUITES=FOLDER`: replays recorded replies of FT.SEARCH, and groups the differences.
+"""`make suite NAME=search-suites SUITES=FOLDER`: replays recorded replies of queries, and groups the differences.
 
 The folder holds search-replies.jsonl.xz, which has the replies of Redis Stack that the compatibility tests of
 https://github.com/valkey-io/valkey-search record. A line with "setup" has the commands that fill an empty server. Each
@@ -16,8 +16,8 @@ from testing.resp import RespError, ok
 pytestmark = pytest.mark.soak
 
 
-def recordings(path):
-    """Yields each setup with its cases of FT.SEARCH."""
+def recordings(path, name):
+    """Yields each setup with its cases of a command."""
     setup, cases = None, []
     with lzma.open(path) as lines:
         for line in map(json.loads, lines):
@@ -25,7 +25,7 @@ def recordings(path):
                 if cases:
                     yield setup, cases
                 setup, cases = line["setup"], []
-            elif line["command"][0].upper() == "FT.SEARCH":
+            elif line["command"][0].upper() == name:
                 cases.append(line)
     yield setup, cases
 
@@ -52,9 +52,20 @@ def same_fields(ours, theirs):
         for name, value in ours.items())
 
 
+def rows_of(reply):
+    """Returns the rows of an aggregation in one order. The number before them is unreliable in Redis."""
+    def cell(name, value):
+        if isinstance(value, list):
+            return str(sorted(map(str, value)))
+        return f"{float(value):.5g}" if name.endswith(b"_score") else str(value).replace("-nan", "nan")
+    return sorted(sorted((name, cell(name, value)) for name, value in zip(row[::2], row[1::2])) for row in reply[1:])
+
+
 def matches(case, reply):
     if "error" in case or isinstance(reply, RespError):
         return "error" in case and isinstance(reply, RespError)
+    if case["command"][0].upper() == "FT.AGGREGATE":
+        return rows_of(reply) == rows_of(as_bytes(case["reply"]))
     ours, theirs = hits_of(case["command"], reply), hits_of(case["command"], as_bytes(case["reply"]))
     return (reply[0], len(ours)) == (case["reply"][0], len(theirs)) and all(
         a[:-1] == b[:-1] and same_fields(a[-1], b[-1]) for a, b in zip(ours, theirs))
@@ -67,10 +78,11 @@ def cause_of(case, reply):
     return None
 
 
-def test_recorded_replies_match(client, pytestconfig):
+@pytest.mark.parametrize("name, count", [("FT.SEARCH", 30866), ("FT.AGGREGATE", 15460)])
+def test_recorded_replies_match(client, pytestconfig, name, count):
     suites = pytestconfig.option.suites or pytest.skip("needs the folder of the suites (--suites)")
     total, mismatches = 0, collections.defaultdict(list)
-    for setup, cases in recordings(suites / "search-replies.jsonl.xz"):
+    for setup, cases in recordings(suites / "search-replies.jsonl.xz", name):
         ok(client.command("FLUSHALL"))
         for reply in client.pipeline(as_bytes(setup)):
             ok(reply)
@@ -82,6 +94,6 @@ def test_recorded_replies_match(client, pytestconfig):
     print(f"\n{total - differing} of {total} replies match")
     for cause, examples in mismatches.items():
         print(f"{len(examples):6} {cause or 'unexplained'}, as in {examples[0][0]['command']}")
-    assert total == 30866
+    assert total == count
     assert not mismatches[None][:3]
     assert differing <= total // 100

@@ -126,7 +126,7 @@ def test_info_shows_the_sections_that_were_asked_for():
     client.pipeline([("MSET", "a", 1, "b", 2), ("SET", "c", 3, "EX", 1000), ("CONFIG", "RESETSTAT"), ("CLIENT", "ID"),
                      ("CLIENT", "ID")])
     standard = client.command("INFO").decode()
-    assert standard.startswith("# Server\r\nredis_version:7.2.4\r\n")
+    assert standard.startswith("# Server\r\nredis_version:7.4.0\r\n")
     assert "\r\ntotal_commands_processed:3\r\n" in standard
     assert re.search(r"\r\ndb0:keys=3,expires=1,avg_ttl=\d+,keys_with_volatile_items=0\r\n", standard)
     assert "# Raft\r\nraft_node_id:1\r\nraft_role:leader\r\n" in standard

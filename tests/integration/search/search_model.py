@@ -1,8 +1,9 @@
-"""A brute-force model of FT.SEARCH: random documents, random queries, and the replies that they must get.
+"""A brute-force model of FT.SEARCH and FT.AGGREGATE: random documents, random queries, and the replies that they must get.
 
 The model has no index. A query is a text for the server together with a Python predicate, which is applied to every
 document. The vocabulary is small and its stems are listed, so the model needs no text analysis either.
 """
+import collections
 import json
 import math
 import struct
@@ -158,8 +159,11 @@ class Query:
     def __init__(self, chance, index):
         self.chance, self.index, self.params = chance, index, []
         self.k = chance.choice((None, None, None, 1, 5, 40))
+        self.dialect = 2
         self.filter = Filter("*", lambda _: True) if chance.random() < 0.1 else self.expression(
             chance.randint(0, 3), ranges=not self.k)
+        if not self.k and chance.random() < 0.1:
+            self.filter, self.dialect = self.dialect_1(), 1
         text = self.filter.text
         if self.k:
             self.vector = random_vector(chance)
@@ -171,7 +175,7 @@ class Query:
         self.command = ["FT.SEARCH", index.name, text, *([] if self.with_content else ["NOCONTENT"]),
                         *(["SORTBY", self.sort, "DESC" if self.descending else "ASC"] if self.sort else []),
                         "LIMIT", self.offset, self.limit, "TIMEOUT", 50_000,
-                        *(["PARAMS", len(self.params), *self.params] if self.params else []), "DIALECT", 2]
+                        *(["PARAMS", len(self.params), *self.params] if self.params else []), "DIALECT", self.dialect]
 
     def param(self, value):
         self.params += [f"p{len(self.params)}", value]
@@ -191,6 +195,14 @@ class Query:
         return {"and": Filter(f"({a.text} {b.text})", lambda d: a.matches(d) and b.matches(d)),
                 "or": Filter(f"(({a.text}) | ({b.text}))", lambda d: a.matches(d) or b.matches(d)),
                 "optional": Filter(f"({a.text} ~({b.text}))", a.matches)}[operator]
+
+    def dialect_1(self):
+        """Its operators reach further than those of dialect 2."""
+        a, b = self.chance.sample(PLAIN_WORDS, 2)
+        return self.chance.choice((
+            Filter(f"@title:{a} {b}", lambda d: {a, b} <= set(words_of(d, "title"))),
+            Filter(f"@title:{a}|{b}", lambda d: bool({a, b} & set(words_of(d, "title")))),
+            Filter(f"-{a} {b}", lambda d: not {a, b} <= {*words_of(d, "title"), *words_of(d, "body")})))
 
     def tags(self):
         wanted = self.chance.sample(TAGS, self.chance.randint(1, 3))
@@ -285,3 +297,43 @@ class Query:
         keys = sorted(matches)
         return (sorted((key for key in keys if self.sort in matches[key]), key=lambda key: matches[key][self.sort],
                        reverse=self.descending) + [key for key in keys if self.sort not in matches[key]])
+
+
+class Aggregation(Query):
+    """A random FT.AGGREGATE. In a hash, `code` comes from the index, and in JSON from the documents, as `body` does."""
+
+    def __init__(self, chance, index):
+        self.chance, self.index, self.params = chance, index, []
+        self.filter = self.expression(chance.randint(0, 2), ranges=False)
+        self.least = random_number(chance)
+        self.grouped = chance.random() < 0.6
+        self.page = slice(offset := chance.choice((0, 3)), offset + chance.choice((2, 1000)))
+        steps = ("GROUPBY 1 @code REDUCE COUNT 0 AS count REDUCE SUM 1 @twice AS sum REDUCE MAX 1 @twice AS max "
+                 "REDUCE COUNT_DISTINCT 1 @n AS distinct SORTBY 4 @sum DESC @code ASC" if self.grouped else
+                 "LOAD 2 @__key @body SORTBY 4 @twice DESC @__key ASC")
+        self.command = ["FT.AGGREGATE", index.name, self.filter.text, "LOAD", 2, "@n", "@code",
+                        "FILTER", "exists(@n) && exists(@code)", "APPLY", "2 * @n", "AS", "twice",
+                        "FILTER", f"@n >= {self.least}", *steps.split(), "LIMIT", offset, self.page.stop - offset,
+                        "TIMEOUT", 50_000, "DIALECT", 2]
+
+    def rows(self, matches):
+        kept = {key: d for key, d in matches.items() if "code" in d and d.get("n", -math.inf) >= self.least}
+        if not self.grouped:
+            return [{"__key": key, "twice": 2 * d["n"], **{f: d[f] for f in ("n", "code", "body") if f in d}}
+                    for key, d in sorted(kept.items(), key=lambda each: (-each[1]["n"], each[0]))]
+        groups = collections.defaultdict(list)
+        for document in kept.values():
+            groups[document["code"]].append(2 * document["n"])
+        return sorted(({"code": code, "count": len(each), "sum": sum(each), "max": max(each), "distinct": len(set(each))}
+                       for code, each in groups.items()), key=lambda row: (-row["sum"], row["code"]))
+
+    def judge(self, reply, data):
+        try:
+            rows = self.rows({key: d for key, d in self.index.documents(data).items() if self.filter.matches(d)})
+        except Borderline:
+            return 0
+        texts = (b"__key", b"code", b"body")
+        assert [{name.decode(): value.decode() if name in texts else float(value) for name, value in pairs(row).items()}
+                for row in ok(reply)[1:]] == rows[self.page]
+        assert reply[0] == len(rows)
+        return len(rows)

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from search_model import FIELDS, METRICS, Index, Query, Stored, hash_words, random_document, random_value
+from search_model import FIELDS, METRICS, Aggregation, Index, Query, Stored, hash_words, random_document, random_value
 from testing.cluster import STEADY, Cluster
 from testing.resp import RespError, ok
 from testing.shards import ENDED, Shards, key_slot, migrate_command, migrations
@@ -81,7 +81,7 @@ class Run:
                 self.data[key] = stored
 
     def new_query(self):
-        return Query(self.chance, self.chance.choice(self.indexes))
+        return self.chance.choice((Query, Query, Query, Aggregation))(self.chance, self.chance.choice(self.indexes))
 
     def judge(self, query, reply, where):
         try:

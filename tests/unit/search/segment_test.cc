@@ -126,8 +126,12 @@ TEST_F(SegmentTest, HidesExpiredFields) {
   documents_ = {*CopyDocument(*schema_, *db.FindNoTouch("k"), 10)};
   segment_ = SegmentOf(*schema_, documents_);
   ExpectMatches({{"@g:{x}", ""}, {"@h:{x}", "k"}});
-  EXPECT_EQ(segment_->DueAt(19).size(), 0u);
-  EXPECT_EQ(segment_->DueAt(20).size(), 1u);
+  std::vector<int64_t> due_ms;
+  segment_->expiries().ForEachDue(INT64_MIN, 20, [&due_ms](DocId, Due due) {
+    due_ms.push_back(due.at_ms);
+    return true;
+  });
+  EXPECT_EQ(due_ms, std::vector<int64_t>{20});
 }
 
 TEST_F(SegmentTest, RanksByBm25AndSortKeys) {

@@ -37,7 +37,7 @@ TEST_F(ConnectionTest, HelloChoosesTheProtocol) {
   EXPECT_EQ(session.resp_version(), 3);
   EXPECT_EQ(session.name(), "worker");
   EXPECT_EQ(reply,
-            "{\"server\": \"redis\", \"version\": \"7.2.4\", \"proto\": 3, \"id\": 7, \"mode\": "
+            "{\"server\": \"redis\", \"version\": \"7.4.0\", \"proto\": 3, \"id\": 7, \"mode\": "
             "\"standalone\", \"role\": \"master\", \"modules\": [{\"name\": \"ReJSON\", "
             "\"ver\": 80000, \"path\": \"\", \"args\": []}, {\"name\": \"search\", "
             "\"ver\": 21020, \"path\": \"\", \"args\": []}]}");
