@@ -16,6 +16,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
+#include "keyspace/event_rules.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
@@ -58,22 +59,25 @@ struct SharedSetting {
   bool operator==(const SharedSetting&) const = default;
 };
 
-struct SharedIndex {
-  std::string record;  // The name of the record.
+// The definition of an index, or a rule for events.
+struct SharedRecord {
+  std::string record;  // Its name.
   std::string definition;
 
-  bool Valid() const { return record.starts_with(kIndexRecords); }
+  bool Valid() const {
+    return record.starts_with(kIndexRecords) || record.starts_with(keyspace::kEventRuleRecords);
+  }
   static auto Fields(auto& i) { return std::tie(i.record, i.definition); }
-  bool operator==(const SharedIndex&) const = default;
+  bool operator==(const SharedRecord&) const = default;
 };
 
 struct SharedState {
   std::vector<SharedUser> users;       // Sorted by name.
   std::vector<std::string> libraries;  // Source texts.
   std::vector<SharedSetting> settings;
-  std::vector<SharedIndex> indexes;
+  std::vector<SharedRecord> records;
 
-  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.indexes); }
+  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.records); }
   bool operator==(const SharedState&) const = default;
 };
 
@@ -124,12 +128,14 @@ const SharedUser* FindSharedUser(const std::vector<SharedUser>& users, const std
   return user != users.end() && user->name == name ? &*user : nullptr;
 }
 
-std::vector<SharedIndex> CaptureIndexes(const Records& records) {
-  std::vector<SharedIndex> indexes;
-  records.ForEach(kIndexRecords, [&](std::string_view record, const Records::Text& text) {
-    indexes.push_back({std::string(record), *text});
-  });
-  return indexes;
+std::vector<SharedRecord> CaptureRecords(const Records& records) {
+  std::vector<SharedRecord> shared;
+  for (const std::string_view prefix : {kIndexRecords, keyspace::kEventRuleRecords}) {
+    records.ForEach(prefix, [&](std::string_view record, const Records::Text& text) {
+      shared.push_back({std::string(record), *text});
+    });
+  }
+  return shared;
 }
 
 SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
@@ -139,7 +145,7 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
     state.libraries.push_back(library->text);
   for (const keyspace::Setting& setting : keyspace::kSettings)
     state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
-  state.indexes = CaptureIndexes(keyspace.records());
+  state.records = CaptureRecords(keyspace.records());
   return state;
 }
 
@@ -199,13 +205,12 @@ size_t CountIndexes(const Records& records) {
 }
 
 // Leaves unchanged definitions untouched, so that their indexes are not built again.
-void InstallIndexes(Context& ctx, const std::vector<SharedIndex>& indexes) {
-  Records& records = ctx.keyspace.records();
-  for (const SharedIndex& present : CaptureIndexes(records)) {
-    if (std::ranges::find(indexes, present) == indexes.end()) records.Remove(present.record);
+void InstallRecords(Records& records, const std::vector<SharedRecord>& wanted) {
+  for (const SharedRecord& present : CaptureRecords(records)) {
+    if (std::ranges::find(wanted, present) == wanted.end()) records.Remove(present.record);
   }
-  for (const SharedIndex& index : indexes) {
-    if (records.Find(index.record) == nullptr) records.Set(index.record, index.definition);
+  for (const SharedRecord& each : wanted) {
+    if (records.Find(each.record) == nullptr) records.Set(each.record, each.definition);
   }
 }
 
@@ -215,7 +220,7 @@ Status InstallDefinitions(Context& ctx, const SharedState& state) {
                         CompileLibraries(ctx.keyspace.scripts(), state.libraries));
   KIWI_RETURN_IF_ERROR(InstallSettings(ctx.keyspace, state.settings));
   ctx.keyspace.scripts().SetLibraries(std::move(libraries));
-  InstallIndexes(ctx, state.indexes);
+  InstallRecords(ctx.keyspace.records(), state.records);
   return {};
 }
 
@@ -320,8 +325,8 @@ void DropIndex(Context& ctx) {
   Records& records = ctx.keyspace.records();
   const std::string name = ResolveIndexName(records, ctx.args[1]);
   if (!records.Remove(IndexRecord(name))) return ctx.reply.Error("Unknown index name");
-  for (const SharedIndex& other : CaptureIndexes(records)) {
-    if (TargetOfAlias(other.definition) == name) records.Remove(other.record);
+  for (const auto& [record, text] : records.Freeze(kIndexRecords)) {
+    if (TargetOfAlias(*text) == name) records.Remove(record);
   }
   ctx.reply.Ok();
 }
@@ -351,6 +356,39 @@ void ChangeIndexes(Context& ctx) {
   if (ctx.args.size() > 4 && (present == nullptr || *present != ctx.args[4]))
     return ctx.reply.Error("TRYAGAIN the index has changed meanwhile");
   AddIndexRecord(ctx, std::string(ctx.args[2]));
+}
+
+void ChangeEventRules(Context& ctx) {
+  constexpr size_t kRulesMax = 16;
+  Records& records = ctx.keyspace.records();
+  const std::optional<keyspace::EventRule> rule = kiwi::Decode<keyspace::EventRule>(ctx.args[2]);
+  if (!rule) return ctx.reply.Error(kSyntaxError);
+  const std::string record = keyspace::EventRule::RecordName(rule->db, rule->stream);
+  if (ctx.args[1] == "DEL") return ctx.reply.Integer(records.Remove(record) ? 1 : 0);
+
+  // A program may declare its rules at each start.
+  if (const Records::Text present = records.Find(record)) {
+    return *present == ctx.args[2] ? ctx.reply.Ok()
+                                   : ctx.reply.Error("ERR this stream already has another rule");
+  }
+  const std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(records);
+  if (others.size() >= kRulesMax) return ctx.reply.Error("ERR there may be at most 16 rules");
+  uint64_t bytes = rule->WorstCaseBytes();
+  for (const keyspace::EventRule& other : others) bytes += other.WorstCaseBytes();
+  if (const auto limit = static_cast<uint64_t>(ctx.keyspace.options().maxmemory);
+      limit != 0 && bytes > limit / 4) {
+    return ctx.reply.Error("ERR the streams of all rules could take " + std::to_string(bytes) +
+                           " bytes, which is more than a quarter of maxmemory; lower MAXLEN");
+  }
+  if (std::cmp_greater_equal(rule->db, ctx.keyspace.databases()))
+    return ctx.reply.Error(kDbOutOfRange);
+  const keyspace::Object* const stream =
+      keyspace::Db(ctx.keyspace, static_cast<int>(rule->db), ctx.db.access())
+          .FindNoTouch(rule->stream);
+  if (stream != nullptr && stream->type() != keyspace::Type::kStream)
+    return ctx.reply.Error(kWrongType);
+  records.Set(record, std::string(ctx.args[2]));
+  ctx.reply.Ok();
 }
 
 void RecordConfig(Context& ctx) {
@@ -402,6 +440,9 @@ constexpr CommandSpec kSharedStateCommands[] = {
     Spec(
         kIndexCommand, Shared<ChangeIndexes>, -2, kShardWriteFlags, kNoKeys,
         {"", "7.0.0", "O(N) where N is the number of indexes", "Creates or drops a search index."}),
+    Spec(
+        kEventsCommand, Shared<ChangeEventRules>, 3, kShardWriteFlags, kNoKeys,
+        {"", "7.0.0", "O(N) where N is the number of rules", "Adds or removes a rule for events."}),
     Spec(kSharedCopyCommand, SharedCopy, 3, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of all users and libraries",
           "Gives a shard the users, functions and settings of the first shard."},
@@ -479,10 +520,14 @@ std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records
 }
 
 bool IsSharedChange(const std::vector<std::string>& args) {
-  static constexpr std::string_view kChanges[] = {
-      acl::kSetUserCommand,   acl::kDeleteUsersCommand, acl::kReplaceUsersCommand,
-      acl::kKnownFileCommand, kConfigCommand,           kFunctionCommand,
-      kIndexCommand};
+  static constexpr std::string_view kChanges[] = {acl::kSetUserCommand,
+                                                  acl::kDeleteUsersCommand,
+                                                  acl::kReplaceUsersCommand,
+                                                  acl::kKnownFileCommand,
+                                                  kConfigCommand,
+                                                  kFunctionCommand,
+                                                  kIndexCommand,
+                                                  kEventsCommand};
   return !args.empty() && std::ranges::count(kChanges, std::string_view(args[0])) != 0 &&
          CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
 }

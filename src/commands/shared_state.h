@@ -1,6 +1,6 @@
-// The internal writes that change ACL users, function libraries, the replicated settings and the
-// definitions of search indexes. In a sharded cluster these are the shared state, which must be
-// equal on all shards.
+// The internal writes that change ACL users, function libraries, the replicated settings, the
+// rules for events and the definitions of search indexes. In a sharded cluster these are the shared
+// state, which must be equal on all shards.
 //
 // Only the first shard accepts changes, and it raises the state's version with each one. Every
 // other shard receives the whole state through its own log (kSharedCopyCommand), and ignores a copy
@@ -68,6 +68,9 @@ inline constexpr size_t kIndexesMax = 1000;
 inline constexpr std::string_view kIndexDeniedError =
     "NOPERM No permissions to access all keys of the index";
 
+// `_events (ADD | DEL) rule` takes an encoded keyspace::EventRule, and replies like EVENTS.
+inline constexpr std::string_view kEventsCommand = "_events";
+
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";
 // `_config-first name value ...` sets and records a cluster's initial settings. It has no effect
@@ -105,8 +108,8 @@ Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded,
 // version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
-// Encodes the functions, indexes and settings, or returns an empty string if the keyspace has never
-// had settings. The caller must hold at least one stripe lock.
+// Encodes the functions, indexes, rules and settings, or returns an empty string if the keyspace
+// has never had settings. The caller must hold at least one stripe lock.
 std::string EncodeDefinitions(keyspace::Keyspace& keyspace);
 // Returns the command that installs `encoded`, a result of EncodeDefinitions, in an unsharded
 // cluster.

@@ -160,6 +160,19 @@ class SlotWatch {
   std::atomic<Listener*> listener_{nullptr};
 };
 
+// Collects the durable events of one log record. Unlike a ChangeListener it decides replicated
+// state, so every applier has one. It hears nothing of hidden slots.
+class EventListener {
+ public:
+  virtual ~EventListener() = default;
+  virtual void OnKeyChanged(const KeyChange& change) = 0;
+  // `by_own_time` is false for a hash whose last field has expired.
+  virtual void OnKeyExpired(int db, const Object& object, bool by_own_time) = 0;
+  virtual void OnFieldsExpired(int db, std::string_view key) = 0;
+  virtual void OnDatabaseChanged(int db) = 0;  // By a flush or a swap.
+  virtual void OnCommandDone(const Cause& cause) = 0;
+};
+
 // Tells the search indexes which documents they must read again. A document is a hash or a JSON
 // value in database 0, in any slot, hidden or not. Only the applier calls the methods.
 class DocumentListener {

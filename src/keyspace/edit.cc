@@ -63,6 +63,8 @@ void Edit::RemoveExpired(int64_t now_ms) {
     by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
                 : impl_.listener->OnHashExpired(db_index_, key_, *expired);
   }
+  if (impl_.events != nullptr && !IsHiddenSlot(impl_, slot_))
+    impl_.events->OnKeyExpired(db_index_, *expired, by_own_time);
   impl_.FreeObject(expired);
 }
 
@@ -75,8 +77,9 @@ void Edit::FieldExpiriesChanged() {
 void Edit::ReportExpired(const ExpiredFields& fields) {
   impl_.expired_fields += fields.count;
   if (auto* const watch = impl_.slot_watch.listener()) watch->OnFieldsExpired(key_, fields);
-  if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
-  impl_.listener->OnFieldsExpired(db_index_, key_, fields);
+  if (IsHiddenSlot(impl_, slot_)) return;
+  if (impl_.listener != nullptr) impl_.listener->OnFieldsExpired(db_index_, key_, fields);
+  if (impl_.events != nullptr) impl_.events->OnFieldsExpired(db_index_, key_);
 }
 
 void Edit::RaiseChange() {
@@ -100,13 +103,17 @@ void Edit::RaiseChange() {
     impl_.recent_changes.Add(KeyFingerprint(db_index_, hash_), log_index_);
     impl_.watches.Touch(db_index_, key_, hash_);
   }
-  if (impl_.listener == nullptr) return;
-  impl_.listener->OnKeyChanged({.db = db_index_,
-                                .key = key_,
-                                .object = object_,
-                                .cause = cause_,
-                                .created = created_ && object_ != nullptr,
-                                .old_type = old_type_});
+  const KeyChange change{.db = db_index_,
+                         .key = key_,
+                         .object = object_,
+                         .cause = cause_,
+                         .created = created_ && object_ != nullptr,
+                         .old_type = old_type_};
+  if (impl_.listener != nullptr) impl_.listener->OnKeyChanged(change);
+  if (cause_ == nullptr) return;
+  if (impl_.events != nullptr) [[unlikely]]
+    impl_.events->OnKeyChanged(change);
+  cause_->reported = {};
 }
 
 void Edit::Touch() {

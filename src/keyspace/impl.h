@@ -12,6 +12,7 @@
 
 #include "keyspace/change.h"
 #include "keyspace/db_stripe.h"
+#include "keyspace/event_rules.h"
 #include "keyspace/first_reads.h"
 #include "keyspace/import_mode.h"
 #include "keyspace/keyspace.h"
@@ -71,6 +72,7 @@ struct Keyspace::Impl {
   DbStripe::Shared SharedWith(int stripe_index);
   void RaiseDatabaseChange(int db) {
     if (listener != nullptr) listener->OnDatabaseChanged(db);
+    if (events != nullptr) events->OnDatabaseChanged(db);
     if (db == 0 && documents != nullptr) documents.load()->OnDocumentsReplaced();
   }
   // Frees an object that has been removed from the keyspace, and releases its body.
@@ -80,9 +82,11 @@ struct Keyspace::Impl {
   ScriptStore scripts;
   // Settings are written atomically, so they can be read without a stripe lock.
   KeyspaceOptions options;
-  Records records;  // changed with all stripes held exclusively
+  Records records;
   SlotStates slots{&records};
   ImportMode import_mode{&records};
+  EventRules event_rules{&records};
+  EventListener* events = nullptr;  // only for the applier
   SlotWatch slot_watch;
   Uploads uploads{*this};
   CheckpointHook checkpoint;

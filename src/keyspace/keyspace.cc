@@ -252,7 +252,13 @@ CommandCall::CommandCall(Keyspace& keyspace, int db, const AccessContext& access
 CommandCall::~CommandCall() {
   if (cause_.at_end != nullptr) [[unlikely]]
     cause_.at_end->OnCommandDone(db_);
+  if (db_.access().log_index == 0) return;
+  if (EventListener* const events = db_.keyspace().impl().events) [[unlikely]]
+    events->OnCommandDone(cause_);
 }
+
+const EventRules& Keyspace::event_rules() const { return impl_->event_rules; }
+void Keyspace::set_event_listener(EventListener* listener) { impl_->events = listener; }
 
 uint64_t Keyspace::import_id() const { return impl_->import_mode.id(); }
 

@@ -57,6 +57,8 @@ class StripeSet {
 };
 
 class DueKeys;           // due_keys.h
+class EventListener;     // change.h
+class EventRules;        // event_rules.h
 class FirstReads;        // first_reads.h
 class Records;           // records.h
 class SlotStates;        // slot_states.h
@@ -200,6 +202,10 @@ class Keyspace {
   const SlotStates& slots() const;
   // The hook through which a slot migration observes writes.
   SlotWatch& slot_watch();
+
+  const EventRules& event_rules() const;
+  // Only the applier calls this. The listener may be null.
+  void set_event_listener(EventListener* listener);
 
   // The listener is null while there is no search index. To change it, hold all stripes
   // exclusively. It must stay alive as long as entries are applied.

@@ -10,6 +10,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/once_call.h"
 #include "commands/scripting/lua/watch.h"
+#include "keyspace/event_rules.h"
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/session_state.h"
@@ -651,9 +652,14 @@ bool Admission::LeaseCovers(Batch& batch, const Request& request) const {
       command.Is(commands::kReadOnly) && !command.spec->detached &&
       !command.Is(commands::kScript | commands::kReadsKeyspace | commands::kBlocking) &&
       !batch.session().tracking().on();
-  const bool covered = node_->LeaseCovers(
+  const raft::Stripes stripes =
       plain ? StripesOrAll(command, batch.ArgsOf(request), request.hashed_key()).bits()
-            : raft::kEveryStripe);
+            : raft::kEveryStripe;
+  // Any write may append to an event stream, without marking it. The rules are read after the
+  // marks, because a new rule marks every stripe only until it is applied.
+  const bool covered =
+      node_->LeaseCovers(stripes) && ((stripes & keyspace_.event_rules().stripes().bits()) == 0 ||
+                                      node_->LeaseCovers(raft::kEveryStripe));
   recorder_->counters().Add(covered ? Counter::kFollowerReadsLocal
                                     : Counter::kFollowerReadsFallback);
   if (covered) batch.pass.read_grant = ReadGrant::kFollowerLease;

@@ -435,7 +435,7 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   for (const raft::WatchedKey& watch : record.watches.keys) stripes.AddKey(watch.key);
   KIWI_DCHECK(IsMarked(stripes), "a transaction locks a stripe that its entry has not marked");
   if (MustLeave()) return WouldWait();
-  const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
+  const StripeLock lock(*keyspace_, events_.Widen(stripes), LockMode::kExclusive, may_block_);
   if (!lock.held()) return WouldWait();
   // The transaction uses up an ordinal even if it aborts.
   const uint64_t ordinal = position.ordinal++;
@@ -444,14 +444,16 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   watch_.BeginRecord(ordinal, kExecName);
   if (CheckTransaction(*keyspace_, position.access, record.watches, steps) ==
       TransactionVerdict::kRun) {
-    RunTransaction(*keyspace_, position.access, seed, steps, [&](size_t i, const auto& run_write) {
+    const auto visit = [&](size_t i, const auto& run_write) {
       if (steps[i].write == nullptr) return true;
       ReplyWriter reply = DiscardedReply();
       const ReplayStopwatch stopwatch(path_, *steps[i].write, steps[i].args);
       run_write(reply, &unread_, /*client_id=*/0);
       stopwatch.Stop();
       return true;
-    });
+    };
+    events_.Around(stripes, position.access,
+                   [&] { RunTransaction(*keyspace_, position.access, seed, steps, visit); });
   }
   watch_.EndRecord();
   return {};
@@ -509,7 +511,7 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
     return false;
   const keyspace::StripeSet stripes = StripesOfCall(command, args, position.access.hashed_key);
   KIWI_DCHECK(IsMarked(stripes), "a write locks a stripe that its entry has not marked");
-  const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
+  const StripeLock lock(*keyspace_, events_.Widen(stripes), LockMode::kExclusive, may_block_);
   if (!lock.held()) return false;
   const uint64_t ordinal = position.ordinal++;
   const size_t begin = reply.buffer().size();
@@ -526,11 +528,12 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
   const std::string refusal = bans_.empty() ? std::string() : bans_.Refusal({&args, 1});
   watch_.BeginRecord(ordinal, command.full_name.c_str());
   if (refusal.empty()) [[likely]] {
-    run(args);
+    events_.Around(stripes, position.access, [&] { run(args); });
   } else if (args[0] == commands::kLoggedOnce) {
     // The call is banned, but still run the ONCE wrapper: if this is a retry, it can be answered
     // from the receipt of the earlier attempt.
-    run(commands::RefusedOnceArgs(args, refusal));
+    events_.Around(stripes, position.access,
+                   [&] { run(commands::RefusedOnceArgs(args, refusal)); });
   } else {
     reply.Error(refusal);
   }
@@ -717,13 +720,16 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
                         ReplyWriter& reply) {
   if (MustLeave()) return false;
   const bool writes = request.transaction->queue.has_write();
-  const StripeLock lock(*keyspace_, request.transaction->Stripes(),
+  const keyspace::StripeSet stripes = request.transaction->Stripes();
+  const StripeLock lock(*keyspace_, writes ? events_.Widen(stripes) : stripes,
                         writes ? LockMode::kExclusive : LockMode::kShared, may_block_);
   if (!lock.held()) return false;
   const std::string refusal = RefuseBanned(request);
   if (writes) watch_.BeginRecord(position.ordinal, kExecName);
-  path_->transactions.Run(batch, request, position.access,
-                          CommandSeed(position.seed, position.ordinal), reply, refusal);
+  events_.Around(writes ? stripes : keyspace::StripeSet(), position.access, [&] {
+    path_->transactions.Run(batch, request, position.access,
+                            CommandSeed(position.seed, position.ordinal), reply, refusal);
+  });
   watch_.EndRecord();
   // A transaction without writes is not logged, so it must not use up an ordinal: the other nodes
   // never see it.

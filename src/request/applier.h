@@ -31,6 +31,7 @@
 #include "raft/node/state_machine.h"
 #include "request/apply_watch.h"
 #include "request/bans.h"
+#include "request/event_appender.h"
 
 namespace kiwi::datadir {
 class SnapshotKeeper;
@@ -81,6 +82,7 @@ class Applier final : public raft::StateMachine {
   // the applier.
   commands::Bans bans() const KIWI_EXCLUDES(bans_mu_);
   ApplyWatch& watch() { return watch_; }
+  const EventAppender& events() const { return events_; }
   // Returns the time of the last applied entry. Only the applying thread may call this.
   const raft::EntryTime& clock() const { return clock_; }
 
@@ -140,7 +142,7 @@ class Applier final : public raft::StateMachine {
   };
 
   void WritePlantedKey();
-  // Read leases trust the envelope's stripes, so no record may lock others.
+  // Read leases trust the envelope's stripes, so no record may lock others but those of events.
   bool IsMarked(keyspace::StripeSet stripes) const {
     return (stripes.bits() & ~progress_.marked) == 0;
   }
@@ -221,6 +223,7 @@ class Applier final : public raft::StateMachine {
   raft::EntryTime clock_;  // The time of the last applied entry.
   MayBlock may_block_ = MayBlock::kYes;
   Progress progress_;
+  EventAppender events_{keyspace_};
   std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
   keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.

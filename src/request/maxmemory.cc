@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/hash.h"
 #include "base/thresholds.h"
+#include "keyspace/event_rules.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/batch.h"
@@ -218,7 +219,9 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
     keyspace_->SampleKeys(
         stripe, kKeysPerDraw, IsVolatile(policy), random_,
         [&](int db, const keyspace::Object& object) {
-          if (commands::IsReceipt(object) || names.size() >= kSampleBytesMax) return;
+          if (commands::IsReceipt(object) || keyspace_->event_rules().IsStream(db, object.key()) ||
+              names.size() >= kSampleBytesMax)
+            return;
           sample.push_back({ScoreOf(object, options, now_s), object.memory_bytes(), db,
                             names.size(), object.key().size()});
           names.append(object.key());

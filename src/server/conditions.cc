@@ -79,6 +79,9 @@ constexpr health::Kind kSettingsNotInForce = {
     "settings-not-in-force", Severity::kWarning, kNoEffect,
     "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "
     "with CONFIG REWRITE"};
+constexpr health::Kind kEventsLost = {
+    "events-lost", Severity::kDegraded, kNoEffect,
+    "delete the stream's key, or remove the rule with EVENTS DEL"};
 constexpr health::Kind kSaveFailed = {"save-failed", Severity::kWarning, kNoEffect,
                                       "remove the cause, and run BGSAVE"};
 
@@ -207,6 +210,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   const bool failed = !saved.ok() && saved.code() != StatusCode::kFailedPrecondition;
   out.Check(kSaveFailed,
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
+  out.Check(kEventsLost, parts_.engine->applier().events().fault());
   parts_.search.CheckConditions(out);
   parts_.recovery_job.CheckConditions(out);
   shards::CheckShardConditions(parts_.view.sharding, out);

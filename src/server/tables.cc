@@ -63,6 +63,7 @@ namespace kiwi::commands {
   ROW(Shard)               \
   ROW(Acl)                 \
   ROW(SharedState)         \
+  ROW(Events)              \
   ROW(Generation)          \
   ROW(Sentinel)            \
   ROW(Replication)         \

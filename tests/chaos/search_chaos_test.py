@@ -48,19 +48,22 @@ def put(token, serial, holds):
     return "JSON.SET", holder(token, serial), "$", json.dumps(fields)
 
 
+def start_under_nemesis(seed, shards, nodes, *, faults=(), without=(), options=None):
+    """Returns running nodes, their nemesis, and with shards a thread that would migrate slots."""
+    args = {**FAULTS, "raft.checkpoint-entries": 300, **(options or {})}  # A node that lags needs a snapshot.
+    settings = {"skew_ms": 100, "drift_percent": 9, "members_changed": lambda: None}
+    plan = (random.Random(f"{seed}-nemesis"), settings, faults, [*without, "restored-backup"])
+    if shards == 1:
+        cluster = Cluster(args, nodes, metrics=True).start()
+        return cluster, Nemesis(cluster, *plan), None
+    started = Shards(shards, nodes, args=args, metrics=True).start()
+    return started, Nemeses(started.clusters, *plan), Mover(started, random.Random(f"{seed}-mover"))
+
+
 class SearchRun:
-    def __init__(self, seed, shards, nodes, *, faults=(), without=(), options=None):
+    def __init__(self, seed, shards, nodes, **faults):
         self.seed = seed
-        args = {**FAULTS, "raft.checkpoint-entries": 300, **(options or {})}  # A node that lags needs a snapshot.
-        settings = {"skew_ms": 100, "drift_percent": 9, "members_changed": lambda: None}
-        plan = (random.Random(f"{seed}-nemesis"), settings, faults, [*without, "restored-backup"])
-        if shards > 1:
-            self.nodes = Shards(shards, nodes, args=args, metrics=True).start()
-            self.nemesis = Nemeses(self.nodes.clusters, *plan)
-            self.mover = Mover(self.nodes, random.Random(f"{seed}-mover"))
-        else:
-            self.nodes = Cluster(args, nodes, metrics=True).start()
-            self.nemesis, self.mover = Nemesis(self.nodes, *plan), None
+        self.nodes, self.nemesis, self.mover = start_under_nemesis(seed, shards, nodes, **faults)
         self.stop = self.mover.stop if self.mover else threading.Event()
         self.lock = threading.Lock()
         self.known = {token: 0 for tokens in TOKENS.values() for token in tokens}  # The highest serial numbers seen.

@@ -1,6 +1,6 @@
 #include "commands/core/key_events.h"
 
-#include <utility>
+#include <algorithm>
 
 namespace kiwi::commands {
 namespace {
@@ -54,10 +54,28 @@ void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* chang
   ChangedKey& changed = changes->back();
   changed.exists = change.object != nullptr;
   if (changed.exists) changed.type = change.object->type();
-  for (const KeyEvent event : std::exchange(change.cause->reported, {})) {
+  for (const KeyEvent event : change.cause->reported) {
     const bool repeated = !changed.reported.empty() && changed.reported.back().name == event.name;
     if (!event.name.empty() && !repeated) changed.reported.push_back(event);
   }
+}
+
+bool IsKeyEvent(std::string_view name) {
+  // The events that handlers report or that are derived, unless a CommandSpec names them too.
+  constexpr std::string_view kUnlisted[] = {
+      "new",      "overwritten", "type_changed", "expired", "expire", "persist",
+      "set",      "incrby",      "incrbyfloat",  "hdel",    "hset",   "hexpire",
+      "hexpired", "hpersist",    "lpop",         "lpush",   "rpop",   "rpush",
+      "sadd",     "srem",        "xadd",         "xdel",    "xtrim",  "xgroup-createconsumer",
+      "zadd",     "zincr",       "zpopmax",      "zpopmin"};
+  const auto raises = [name](const Command& command) {
+    return command.spec->events.event == name || command.spec->events.target_event == name;
+  };
+  const auto family_raises = [&](const Command& command) {
+    return raises(command) || std::ranges::any_of(command.subcommands, raises);
+  };
+  return !name.empty() && (std::ranges::count(kUnlisted, name) != 0 ||
+                           std::ranges::any_of(CommandTable::Get().commands(), family_raises));
 }
 
 void ForEachKeyEvent(std::span<const ChangedKey> changes, const keyspace::Cause& cause,

@@ -50,6 +50,9 @@ inline void ReportFields(const Context& ctx, Args fields, size_t step = 1) {
 // be null.
 void AddChange(const keyspace::KeyChange& change, std::vector<ChangedKey>* changes);
 
+// Returns true if some write can raise an event of this name.
+bool IsKeyEvent(std::string_view name);
+
 // Calls `raise` for each event of one command's changes, in Redis's order.
 void ForEachKeyEvent(std::span<const ChangedKey> changes, const keyspace::Cause& cause,
                      FunctionRef<void(const ChangedKey& change, KeyEvent event)> raise);

@@ -65,7 +65,7 @@ class ExpressionParser {
     return true;
   }
   // Reads bytes for as long as they are escaped or `continues` holds.
-  std::string TakeWhile(FunctionRef<bool(char)> continues) {
+  std::string TakeWhile(const auto& continues) {
     std::string taken;
     for (; !rest_.empty() && (rest_[0] == '\\' || continues(rest_[0])); rest_.remove_prefix(1)) {
       if (rest_[0] == '\\' && rest_.size() > 1 && !IsWordByte(rest_[1])) rest_.remove_prefix(1);

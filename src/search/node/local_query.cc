@@ -153,13 +153,14 @@ class LocalQuery {
     for (int64_t locked_ns = kLockedNsMin; !at_moment;
          locked_ns = std::min(2 * locked_ns, kLockedNsMax)) {
       for (const auto& query : queries) KIWI_RETURN_IF_ERROR(query->Prepare());
-      KIWI_RETURN_IF_ERROR(queries[0]->Locked([&](const Db& db) {
+      const auto take_moment = [&](const Db& db) {
         at_moment = true;
         for (const auto& query : queries) {
           if (at_moment) KIWI_RETURN_IF_ERROR(query->TakeMoment(db, locked_ns, &at_moment));
         }
         return Status();
-      }));
+      };
+      KIWI_RETURN_IF_ERROR(queries[0]->Locked(take_moment));
     }
     return {};
   }

@@ -168,7 +168,7 @@ Result<std::vector<Answer>> Service::Search(Index& index, std::span<const Reques
 Result<Table> Service::Aggregate(Index& index, const Plan& plan, const QueryOptions& options,
                                  SlotBits* slots) {
   Table table;
-  KIWI_RETURN_IF_ERROR(Run(options, [&](StopCheck& stop) -> Status {
+  const auto aggregate = [&](StopCheck& stop) -> Status {
     Execution execution(&plan,
                         options.for_merging ? Execution::Role::kShard : Execution::Role::kWhole,
                         options.bytes_max, &stop);
@@ -186,7 +186,8 @@ Result<Table> Service::Aggregate(Index& index, const Plan& plan, const QueryOpti
     }
     KIWI_ASSIGN_OR_RETURN(table, execution.Finish());
     return {};
-  }));
+  };
+  KIWI_RETURN_IF_ERROR(Run(options, aggregate));
   return table;
 }
 

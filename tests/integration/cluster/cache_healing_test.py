@@ -58,6 +58,7 @@ def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_only_its_k
     ok(leader.command("CONFIG", "SET", "maxmemory", "60mb"))
     leader.command("FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('one', function() return 1 end)")
     ok(leader.command("FT.CREATE", "index", "PREFIX", 1, "doc:", "SCHEMA", "tag", "TAG"))
+    ok(leader.command("EVENTS", "ADD", "log", "PREFIX", "doc:", "ON", "del", "MAXLEN", 10))
     wait_equal(cluster.servers)
     cluster_id = leader.status()["cluster_id"]
     leader.kill()
@@ -73,7 +74,7 @@ def test_after_a_quorum_loss_the_cache_waits_for_all_voters_and_drops_only_its_k
         assert node.command("AUTH", "app", "secret") == "OK"
         assert node.command("CONFIG", "GET", "maxmemory") == [b"maxmemory", b"%d" % (60 << 20)]
         assert node.command("FCALL", "one", 0) == 1
-        assert len(node.command("FT._LIST")) == 1
+        assert len(node.command("FT._LIST")) == len(node.command("EVENTS", "LIST")) == 1
         wait_condition(node, "cache-emptied")
         assert "recovering" not in node.conditions()
 

@@ -124,6 +124,23 @@ def test_a_holder_sees_every_acknowledged_write(start_cluster):
                     repeat(f"{name} meets a lease and a mark", attempt)
 
 
+def test_a_holder_sees_the_event_of_an_acknowledged_write(start_cluster):
+    """The write marks only the stripe of its key."""
+    cluster = start_cluster(CACHE)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    ok(leader.command("EVENTS", "ADD", "log", "PREFIX", "key:", "ON", "set", "MAXLEN", 1))
+    delay(leader, follower)
+
+    def attempt(key):
+        holder.await_lease()
+        ok(writer.command("SET", key, 1))
+        assert holder.read(("GET", "unwritten"), ("XRANGE", "log", "-", "+"))[1][0][1][-1] == key.encode()
+        return holder.local and holder.fallback
+
+    with Holder(follower) as holder, leader.client() as writer:
+        repeat("a read of the stream meets a lease", attempt, times=3)
+
+
 # Each case has the time to live, and the write that follows after 100 ms. No key expires in the background.
 ENDS = {
     "a read deletes the expired key": (100, None),

@@ -36,6 +36,7 @@ KINDS = {
     "disk-full": (UNAVAILABLE, READY),
     "disk-low": (DEGRADED, READY),
     "disk-stalled": (DEGRADED, READY),
+    "events-lost": (DEGRADED, READY),
     "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
     "loading": (UNAVAILABLE, UNREADY),
@@ -274,6 +275,16 @@ def test_a_dead_archiver_is_reported_after_a_restart_too():
     shown(node, "archive-behind")
     node.kill()
     ok(node.start().command(*advice(shown(node, "archive-behind"), "RAFT.ARCHIVE FORGET")))
+    await_healthy(node)
+
+
+def test_lost_events_are_reported():
+    node = lone_node()
+    ok(node.command("EVENTS", "ADD", "log", "PREFIX", "", "ON", "set", "MAXLEN", 10))
+    assert node.command("SET", "log", "text") == node.command("SET", "key", 1) == "OK"
+    assert "WRONGTYPE" in shown(node, "events-lost")["message"]
+    ok(node.command("DEL", "log"))
+    ok(node.command("SET", "key", 2))
     await_healthy(node)
 
 

@@ -112,7 +112,7 @@ def test_three_nodes_act_as_one(start_cluster):
 
 
 def test_shards_act_as_one(start_shards):
-    shards = start_shards(count=2, nodes=3)
+    shards = start_shards(shards=2, nodes=3)
     fill(shards.command)
     check_hybrid(shards.servers[-1])
     check_cursors(shards.command, shards.servers)

@@ -1,0 +1,100 @@
+// Appends the durable events of a log record to the streams of their rules, before the record's
+// locks are released (docs/decisions/112-durable-events.md). Each node derives the same entries, so
+// the log does not contain them.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "commands/core/key_events.h"
+#include "keyspace/change.h"
+#include "keyspace/event_rules.h"
+#include "keyspace/types/stream.h"
+
+namespace kiwi::request {
+
+// Only the applier may use it, except for fault().
+class EventAppender final : private keyspace::EventListener {
+ public:
+  // `keyspace` must outlive the appender.
+  explicit EventAppender(keyspace::Keyspace* keyspace)
+      : keyspace_(*keyspace), rules_(keyspace->event_rules()) {}
+
+  // Returns what a write to the stripes `own` must lock.
+  keyspace::StripeSet Widen(keyspace::StripeSet own) const {
+    if (!own.empty()) own.Merge(rules_.stripes());
+    return own;
+  }
+  // Calls `write`, which applies one record, and then appends its events. The caller must hold
+  // Widen(own) exclusively.
+  void Around(keyspace::StripeSet own, const keyspace::AccessContext& access, const auto& write) {
+    const bool collects = !rules_.stripes().empty() && Begin(own, access);
+    write();
+    if (collects) [[unlikely]]
+      End();
+  }
+
+  // Describes why a rule has lost its latest event, or returns an empty string.
+  std::string fault() const KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Event {
+    std::string_view name;  // A constant.
+    std::string key;
+    std::optional<std::string> value;
+    bool truncated = false;
+  };
+  // What a record does to the stream of one rule.
+  struct Pending {
+    std::deque<Event> events;
+    uint64_t trimmed = 0;  // Earlier events, which the stream would not keep.
+    // The stream's counters from before the record, if that may delete the stream.
+    uint64_t entries_added = 0;
+    keyspace::StreamId last_id;
+  };
+
+  bool Begin(keyspace::StripeSet own, const keyspace::AccessContext& access);
+  void End();
+
+  void OnKeyChanged(const keyspace::KeyChange& change) override;
+  void OnKeyExpired(int db, const keyspace::Object& object, bool by_own_time) override;
+  void OnFieldsExpired(int db, std::string_view key) override;
+  void OnDatabaseChanged(int db) override { replaced_.push_back(db); }
+  void OnCommandDone(const keyspace::Cause& cause) override;
+
+  // `expired` is the value that the key has had, or null.
+  void Raise(int db, std::string_view key, keyspace::KeyEvent event,
+             const keyspace::Object* expired = nullptr);
+  void Queue(size_t rule, Event event);
+  void Remember(size_t rule, const keyspace::Object* stream);
+  // Returns the last number in the rule's sequence, after restoring it if necessary.
+  uint64_t ResumeSequence(const keyspace::EventRule& rule, const Pending& pending);
+  void Append(const keyspace::EventRule& rule, const Pending& pending);
+  // Runs a write as a part of the record. Returns false if it has failed.
+  bool Call(const keyspace::EventRule& rule, commands::Args args);
+  keyspace::Db DbOf(const keyspace::EventRule& rule) const {
+    return {keyspace_, static_cast<int>(rule.db), access_};
+  }
+
+  keyspace::Keyspace& keyspace_;
+  const keyspace::EventRules& rules_;
+
+  // These describe the current record.
+  keyspace::EventRules::List list_;
+  keyspace::AccessContext access_;
+  std::vector<Pending> pending_;               // By rule.
+  std::vector<commands::ChangedKey> changed_;  // By the current command,
+  std::vector<int> replaced_;                  // like these databases.
+  std::string reply_;
+
+  mutable Mutex mu_;
+  std::map<std::string, std::string> faults_ KIWI_GUARDED_BY(mu_);  // By the name of the record.
+};
+
+}  // namespace kiwi::request
