@@ -35,7 +35,7 @@ def mirror(kiwi, db, prefix):
         last_id, seq = db.execute("SELECT * FROM position").fetchone()
         with db:
             for entry_id, entry in kiwi.xread({stream: last_id}, count=1000, block=0)[0][1]:
-                if int(entry["seq"]) != seq + 1 or entry["event"] in ("flush", "swapdb") or "truncated" in entry:
+                if int(entry["seq"]) != seq + 1 or not entry["key"] or "truncated" in entry:
                     copy_all(kiwi, db, prefix)
                 else:
                     copy_key(kiwi, db, entry["key"])
@@ -49,4 +49,5 @@ if __name__ == "__main__":
     parser.add_argument("prefix")
     parser.add_argument("file")
     args = parser.parse_args()
-    mirror(redis.from_url(args.url, decode_responses=True), sqlite3.connect(args.file), args.prefix)
+    kiwi = redis.from_url(args.url, decode_responses=True, encoding_errors="backslashreplace")
+    mirror(kiwi, sqlite3.connect(args.file), args.prefix)

@@ -366,12 +366,10 @@ void ChangeEventRules(Context& ctx) {
   const std::string record = keyspace::EventRule::RecordName(rule->db, rule->stream);
   if (ctx.args[1] == "DEL") return ctx.reply.Integer(records.Remove(record) ? 1 : 0);
 
-  // A program may declare its rules at each start.
-  if (const Records::Text present = records.Find(record)) {
-    return *present == ctx.args[2] ? ctx.reply.Ok()
-                                   : ctx.reply.Error("ERR this stream already has another rule");
-  }
-  const std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(records);
+  std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(records);
+  std::erase_if(others, [&rule](const keyspace::EventRule& other) {
+    return other.db == rule->db && other.stream == rule->stream;
+  });
   if (others.size() >= kRulesMax) return ctx.reply.Error("ERR there may be at most 16 rules");
   uint64_t bytes = rule->WorstCaseBytes();
   for (const keyspace::EventRule& other : others) bytes += other.WorstCaseBytes();
@@ -380,6 +378,8 @@ void ChangeEventRules(Context& ctx) {
     return ctx.reply.Error("ERR the streams of all rules could take " + std::to_string(bytes) +
                            " bytes, which is more than a quarter of maxmemory; lower MAXLEN");
   }
+  // The cluster may have become a shard since the client's node checked the rule.
+  if (ctx.keyspace.slots().sharded() && !rule->StaysInSlot()) return ctx.reply.Error(kSyntaxError);
   if (std::cmp_greater_equal(rule->db, ctx.keyspace.databases()))
     return ctx.reply.Error(kDbOutOfRange);
   const keyspace::Object* const stream =

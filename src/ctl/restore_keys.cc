@@ -32,6 +32,7 @@
 #include "ctl/progress.h"
 #include "ctl/queries.h"
 #include "ctl/shards/topology.h"
+#include "keyspace/event_rules.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "net/resp/reply_check.h"
@@ -151,6 +152,13 @@ class KeyRestorer {
     slots.ForEach([&](uint16_t slot) {
       db.ForEachInSlot(slot, [&](const keyspace::Object& object) {
         if (!Matches(object.key())) return true;
+        if (options_.to_prefix.empty() && !options_.to_db &&
+            db.keyspace().event_rules().IsStream(db.index(), object.key())) {
+          PrintWarning(
+              "skipping " + ctl::KeyName(index, object.key()) +
+              ", which would rewind the readers of its events; --to-prefix restores a copy");
+          return true;
+        }
         ++matched_;
         if (object.has_expiry() && ExpiryOf(db, object) <= now_ms) {
           ++expired_;

@@ -12,6 +12,12 @@ std::string EventRule::RecordName(uint32_t db, std::string_view stream) {
   return std::string(kEventRuleRecords) + std::to_string(db) + ":" + std::string(stream);
 }
 
+bool EventRule::StaysInSlot() const {
+  const size_t open = prefix.find('{');
+  const size_t close = prefix.find('}', open);
+  return close != std::string::npos && close > open + 1 && KeySlot(prefix) == KeySlot(stream);
+}
+
 uint64_t EventRule::WorstCaseBytes() const {
   constexpr uint64_t kOverheadBytes = 128;
   return length_max * (kOverheadBytes + (values ? 2 : 1) * kTextBytesMax);

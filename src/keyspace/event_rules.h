@@ -22,6 +22,8 @@ struct EventRule {
   static constexpr size_t kTextBytesMax = 4096;  // An entry cuts its key and value here.
 
   static std::string RecordName(uint32_t db, std::string_view stream);
+  // Returns true if every key with the prefix is in the slot of the stream, as shards require.
+  bool StaysInSlot() const;
   // Returns the memory that the stream takes at most.
   uint64_t WorstCaseBytes() const;
 

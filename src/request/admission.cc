@@ -518,7 +518,7 @@ Step Admission::AwaitSlots(Batch& batch, Request& request) {
 }
 
 std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
-                                        const WriteThrottle& throttle) const {
+                                        WriteThrottle& throttle) const {
   std::vector<int> positions;
   const auto delayed = [&](const commands::Command& command, commands::Args args, int db) {
     positions.clear();
@@ -536,7 +536,7 @@ std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
           ? std::ranges::any_of(batch.session().multi.queue.commands(), queued_is_delayed)
           : delayed(*request.command, batch.ArgsOf(request), request.db);
   if (!waits) return std::nullopt;
-  return batch.Park(runtime::Future<Status>(), node_->runtime().After(2ms));
+  return batch.Park(runtime::Future<Status>(), node_->runtime().After(WriteThrottle::kPause));
 }
 
 Step Admission::ParkForSlots(Batch& batch) const {

@@ -246,10 +246,13 @@ class Authorizer {
 // others. Implementations are thread-safe, and never block.
 class WriteThrottle {
  public:
+  static constexpr runtime::Duration kPause = 2ms;
+
   virtual ~WriteThrottle() = default;
   // Returns false if no write has to wait.
   virtual bool engaged() const = 0;
-  virtual bool Delays(int db, std::string_view key) const = 0;
+  // Returns true if a write of the key must wait for kPause, and be admitted again.
+  virtual bool Delays(int db, std::string_view key) = 0;
 };
 
 // Each Admit method returns nullopt if the request may continue. Otherwise the request has been
@@ -296,13 +299,13 @@ class Admission {
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Lets the first write of a pass wait for a moment, if the throttle delays one of its keys.
   std::optional<Step> Throttle(Batch& batch, const Request& request) const {
-    const WriteThrottle* const throttle = throttle_.load(std::memory_order_acquire);
+    WriteThrottle* const throttle = throttle_.load(std::memory_order_acquire);
     if (throttle == nullptr || batch.has_pending_writes() || !throttle->engaged())
       return std::nullopt;
     return Throttle(batch, request, *throttle);
   }
   // The throttle may be null. It must outlive every call.
-  void SetThrottle(const WriteThrottle* throttle) { throttle_ = throttle; }
+  void SetThrottle(WriteThrottle* throttle) { throttle_ = throttle; }
   // Returns the error with which AdmitWrite would reject the request now, or an empty string.
   std::string_view WriteError(const SessionState& session, const Request& request,
                               bool adds_data = true) const;
@@ -336,8 +339,7 @@ class Admission {
  private:
   // Returns an error message, or an empty string if the session may run the command.
   std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
-  std::optional<Step> Throttle(Batch& batch, const Request& request,
-                               const WriteThrottle& throttle) const;
+  std::optional<Step> Throttle(Batch& batch, const Request& request, WriteThrottle& throttle) const;
   std::optional<Step> Place(Batch& batch, Request& request);
   bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch, Request& request);
@@ -357,7 +359,7 @@ class Admission {
   MemoryLimiter* const memory_;
   CommandRecorder* const recorder_;
   std::atomic<uint8_t> no_writes_{0};
-  std::atomic<const WriteThrottle*> throttle_{nullptr};
+  std::atomic<WriteThrottle*> throttle_{nullptr};
 };
 
 }  // namespace kiwi::request

@@ -45,11 +45,13 @@ std::string EventAppender::fault() const {
 }
 
 bool EventAppender::Begin(keyspace::StripeSet own, const keyspace::AccessContext& access) {
-  if (own.empty() || keyspace_.import_id() != 0) return false;
+  if (own.empty()) return false;
+  importing_ = keyspace_.import_id() != 0;
   list_ = rules_.list();
   access_ = access;
   access_.hashed_key = nullptr;
   pending_.resize(list_->size());
+  if (importing_) return true;
   for (size_t i = 0; i < list_->size() && (own.bits() & rules_.stripes().bits()) != 0; ++i) {
     const EventRule& rule = (*list_)[i];
     if (commands::HasDatabase(keyspace_, rule.db)) Remember(i, DbOf(rule).FindNoTouch(rule.stream));
@@ -130,6 +132,9 @@ void EventAppender::Queue(size_t rule, Event event) {
 // --- appending ---
 
 void EventAppender::End() {
+  // An import raises one event at its end, instead of one for each key.
+  for (size_t i = 0; importing_ && keyspace_.import_id() == 0 && i < list_->size(); ++i)
+    Queue(i, {.name = "import", .key = {}, .value = {}});
   const auto is_due = [this](size_t i) {
     const EventRule& rule = (*list_)[i];
     // A stream on another shard gets its events there.
@@ -161,7 +166,9 @@ uint64_t EventAppender::ResumeSequence(const EventRule& rule, const Pending& pen
   const uint64_t wanted = std::max(present, pending.entries_added) + pending.trimmed;
   if (wanted == present) return wanted;
   if (stream == nullptr) {
-    const std::string id = pending.entries_added != 0 ? IdText(pending.last_id) : "*";
+    // A stream whose ids are used up begins them again.
+    const bool continues = pending.entries_added != 0 && pending.last_id.ms != UINT64_MAX;
+    const std::string id = continues ? IdText(pending.last_id) : "*";
     if (!Call(rule,
               std::array<std::string_view, 7>{"xadd", rule.stream, "maxlen", "0", id, "", ""}))
       return wanted;

@@ -88,6 +88,7 @@ class EventAppender final : private keyspace::EventListener {
   // These describe the current record.
   keyspace::EventRules::List list_;
   keyspace::AccessContext access_;
+  bool importing_ = false;
   std::vector<Pending> pending_;               // By rule.
   std::vector<commands::ChangedKey> changed_;  // By the current command,
   std::vector<int> replaced_;                  // like these databases.

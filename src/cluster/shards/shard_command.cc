@@ -16,6 +16,7 @@
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
+#include "keyspace/event_rules.h"
 
 namespace kiwi::commands {
 namespace {
@@ -97,6 +98,12 @@ void ChangeDirectory(Context& ctx) {
       if (keyspace::Db(ctx.keyspace, db, {}).size() == 0) continue;
       return {StatusCode::kInvalidArgument,
               "this cluster has keys outside of database 0, which shards do not serve"};
+    }
+    for (const keyspace::EventRule& rule : keyspace::ReadEventRules(ctx.keyspace.records())) {
+      if (state.sharded() || rule.StaysInSlot()) continue;
+      return {
+          StatusCode::kInvalidArgument,
+          "the prefix of a rule of EVENTS lacks the hash tag of its stream, which shards require"};
     }
     return shards::ApplyDirectoryChange(state, *change);
   });

@@ -270,7 +270,7 @@ std::string CommandTable::UnknownCommandError(Args args) {
            AsciiUpper(Shown(args[0], std::string_view::npos)) + " HELP.";
   } else if (command == nullptr && AsciiUpper(args[0].substr(0, 3)) == "FT.") {
     text = "ERR unknown command '" + std::string(Shown(args[0], kShownBytes)) +
-           "': search supports only FT.CREATE, FT.SEARCH, FT.INFO, FT._LIST and FT.DROPINDEX";
+           "': this search command is not supported";
   } else {
     std::string list;
     for (size_t i = 1; i < args.size() && list.size() < kShownBytes; ++i) {

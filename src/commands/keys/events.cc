@@ -53,12 +53,14 @@ bool ParseEventNames(Context& ctx, std::string_view list, Rule* rule) {
   return true;
 }
 
-// Returns true if every key with the prefix is in the slot of the stream.
-bool SharesSlot(const Rule& rule) {
-  const size_t open = rule.prefix.find('{');
-  const size_t close = rule.prefix.find('}', open);
-  return close != std::string::npos && close > open + 1 &&
-         KeySlot(rule.prefix) == KeySlot(rule.stream);
+// Returns false after replying with an error.
+bool RequireStream(Context& ctx) {
+  const std::string_view append[] = {"xadd", ctx.args[2], "*", "", ""};
+  if (!ctx.session->user().permissions.Check(*CommandTable::Get().Find(append), append,
+                                             ctx.db.index()))
+    return true;
+  ctx.reply.Error("NOPERM No permissions to run XADD on the stream");
+  return false;
 }
 
 void EventsAdd(Context& ctx) {
@@ -79,21 +81,20 @@ void EventsAdd(Context& ctx) {
   if (!parser.Check(ctx) || !ParseEventNames(ctx, names, &rule)) return;
   if (rule.values && !rule.events.empty() && std::ranges::count(rule.events, "expired") == 0)
     return ctx.reply.Error("ERR VALUES needs the event 'expired'");
-  if (ctx.server->cluster_enabled && !SharesSlot(rule))
+  if (ctx.server->cluster_enabled && !rule.StaysInSlot())
     return ctx.reply.Error(
         "CROSSSLOT In cluster mode, the prefix must contain the hash tag of the stream");
 
-  const acl::AclPermissions& permissions = ctx.session->user().permissions;
-  if (!permissions.AllowsPrefixes(*CommandTable::Get().Find(ctx.args), ctx.args, ctx.db.index(),
-                                  {&rule.prefix, 1}, kKeyAccess) ||
-      !permissions.AllowsKey(rule.stream, kKeyUpdate)) {
-    return ctx.reply.Error(
-        "NOPERM No permissions to read all keys with the prefix, or to write the stream");
-  }
-  ChangeRules(ctx, "ADD", rule);
+  if (!ctx.session->user().permissions.AllowsPrefixes(*CommandTable::Get().Find(ctx.args), ctx.args,
+                                                      ctx.db.index(), {&rule.prefix, 1},
+                                                      kKeyAccess))
+    return ctx.reply.Error("NOPERM No permissions to read all keys with the prefix");
+  if (RequireStream(ctx)) ChangeRules(ctx, "ADD", rule);
 }
 
-void EventsDel(Context& ctx) { ChangeRules(ctx, "DEL", RuleForStream(ctx)); }
+void EventsDel(Context& ctx) {
+  if (RequireStream(ctx)) ChangeRules(ctx, "DEL", RuleForStream(ctx));
+}
 
 void EventsList(Context& ctx) {
   if (const Status current = ctx.server->keyspace->CatchUp(); !current.ok())

@@ -48,7 +48,8 @@ Result<Value> Substring(Values args) {
   const auto whole = [](const Value& arg) {
     return std::isnan(*arg.number()) ? 0 : std::trunc(*arg.number());
   };
-  const double offset = std::clamp(whole(args[1]) + (whole(args[1]) < 0 ? size : 0), 0.0, size);
+  const double wanted = whole(args[1]) + (whole(args[1]) < 0 ? size : 0);
+  const double offset = wanted < 0 ? size : std::min(wanted, size);
   const double count =
       std::clamp(whole(args[2]) + (whole(args[2]) < 0 ? size - offset : 0), 0.0, size);
   return Value(text.substr(static_cast<size_t>(offset), static_cast<size_t>(count)));

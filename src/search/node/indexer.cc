@@ -109,6 +109,7 @@ void Indexer::Queue(uint16_t slot, std::string_view key) {
   const uint64_t added = backlog.queued - queued;
   if (added == 0) return;
   const uint64_t keys = backlog.keys();
+  if (keys <= added) progress_ns_ = SystemClock().MonotonicNs();
   if (keys <= added || (keys >= kEagerKeys && keys - added < kEagerKeys)) Wake();
 }
 

@@ -34,6 +34,7 @@ class Indexer {
 
   // Returns true if new writes to covered keys should wait before they enter the log.
   bool DelaysWriters() const;
+  void CountWait(runtime::Duration time) { waited_ns_ += static_cast<uint64_t>(time.count()); }
 
   // --- for the applier (see keyspace::DocumentListener) ---
   void Queue(uint16_t slot, std::string_view key);
@@ -71,7 +72,7 @@ class Indexer {
   std::atomic<uint64_t> failures_{0};
   std::atomic<uint64_t> waited_ns_{0};
   std::atomic<uint64_t> bytes_per_key_{0};  // In the last batch of queued keys.
-  std::atomic<int64_t> progress_ns_{0};     // When the last round began.
+  std::atomic<int64_t> progress_ns_{0};     // When the last round or the backlog began.
 
   // Only the applier uses these.
   uint64_t seen_queued_ = 0;              // Backlog::queued at the last GiveWay.

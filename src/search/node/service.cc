@@ -112,11 +112,13 @@ void Service::OnDocumentsReplaced() {
   OnCatalogChanged();
 }
 
-bool Service::Delays(int db, std::string_view key) const {
+bool Service::Delays(int db, std::string_view key) {
   const auto covers = [key](const std::shared_ptr<Index>& index) {
     return index->schema()->Covers(key);
   };
-  return db == 0 && std::ranges::any_of(*catalog_.enabled(), covers);
+  if (db != 0 || std::ranges::none_of(*catalog_.enabled(), covers)) return false;
+  indexer_.CountWait(kPause);
+  return true;
 }
 
 void Service::WakeThreads() {

@@ -85,7 +85,7 @@ class Service final : private keyspace::RecordListener,
   void GiveWay() override { indexer_.GiveWay(); }
 
   bool engaged() const override { return indexer_.DelaysWriters(); }
-  bool Delays(int db, std::string_view key) const override;
+  bool Delays(int db, std::string_view key) override;
 
   // Runs `query` under a permit, with a check that stops it at its deadline.
   Status Run(const QueryOptions& options, FunctionRef<Status(StopCheck&)> query);

@@ -82,6 +82,9 @@ def test_the_sequence_outlives_the_stream(node, start_node, tmp_path):
         seq += 1
         assert events_in(node.command, "log")[-1] == (seq, "set", "k"), command
     succeeded(ctl("backup", tmp_path / "backup", node=node))
+    ok(node.command("SET", "k", 3))
+    succeeded(ctl("restore", tmp_path / "backup", "--match", "log", "--match", "k", "--yes", node=node))
+    assert [number for number, _, _ in events_in(node.command, "log")] == [seq - 1, seq, seq + 1]
     clone = start_node({"restore-from": tmp_path / "backup"})
     ok(clone.command("SET", "k", 2))
     assert events_in(clone.command, "log")[-1] == (seq + 1, "set", "k")
@@ -90,19 +93,19 @@ def test_the_sequence_outlives_the_stream(node, start_node, tmp_path):
 def test_bad_rules_are_refused(start_node):
     node = start_node({"maxmemory": "100mb"})
     ok(node.command("SET", "text", 1))
-    add_rule(node.command, "log", "a", "set", 10)
-    add_rule(node.command, "log", "a", "set", 10)
+    add_rule(node.command, "log", "replaced", "del", 6000)
+    add_rule(node.command, "log", "a", "set", 6000)
     for rule, why in (("s PREFIX a ON expird MAXLEN 1", "unknown event 'expird'"), ("s PREFIX a ON set, MAXLEN 1", "unknown"),
                       ("s PREFIX a ON set MAXLEN 0", "MAXLEN"), ("s PREFIX a ON set MAXLEN 9999999999", "MAXLEN"),
                       ("s PREFIX a ON set MAXLEN 10000", "quarter of maxmemory"), ("s ON set PREFIX a MAXLEN 1", "syntax"),
-                      ("s PREFIX a ON set MAXLEN 1 VALUES", "VALUES"), ("text PREFIX a ON set MAXLEN 1", "WRONGTYPE"),
-                      ("log PREFIX b ON set MAXLEN 10", "another rule")):
+                      ("s PREFIX a ON set MAXLEN 1 VALUES", "VALUES"), ("text PREFIX a ON set MAXLEN 1", "WRONGTYPE")):
         assert why in error_of(node.command("EVENTS", "ADD", *rule.split())), rule
     ok(node.command("ACL", "SETUSER", "app", "on", "nopass", "~a*", "+@all"))
     with node.client() as client:
         ok(client.command("AUTH", "app", ""))
         for stream, prefix in (("a-log", "b"), ("b-log", "a")):
             assert "NOPERM" in error_of(client.command("EVENTS", "ADD", stream, "PREFIX", prefix, "ON", "*", "MAXLEN", 1))
+        assert "NOPERM" in error_of(client.command("EVENTS", "DEL", "log"))
         ok(client.command("SET", "a", 1))
     assert events_in(node.command, "log") == [(1, "set", "a")]
     for number in range(15):

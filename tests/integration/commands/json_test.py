@@ -54,7 +54,8 @@ REPLIES = [
     ("SET k $ [1e15,1e16,0.00001,1.5e-7,-0.0,1E2,-1e-300,18446744073709551615]; GET k",
      "[1000000000000000.0,1e16,0.00001,1.5e-7,-0.0,100.0,-1e-300,18446744073709551615]"),
     (r'SET k $ "\u0000\u001f\/\b\u007f\ud83d\ude00"; GET k', '"\\u0000\\u001f/\\b\x7f😀"'),
-    ("MSET none $ {} none $.a 1 k $.n 5 k $.x.y 0; MGET none k $['a','n']", ["[1]", '[[1,2.0,"x",[3]],5]']),
+    ('SET k $ {"1":[18446744073709551616,"18446744073709551616"]}; GET k $.1', '[[1.8446744073709552e19,"18446744073709551616"]]'),
+    ("MSET none $ {} none $.a 1 k $.n 5; MGET none k $['a','n']", ["[1]", '[[1,2.0,"x",[3]],5]']),
     ("MSET k $ 1 none", "-ERR wrong number of arguments for 'json.mset' command"),
     ('MERGE k $.o {"n":null,"b":{"c":null}}; GET k o', '{"a":[],"b":{}}'), ("MERGE k $.n null; GET k n", "null"),
     ('MERGE none $ {"a":null}; GET none', '{"a":null}'), ("MERGE k $.x.y 1", None),
@@ -124,7 +125,7 @@ def test_bad_input_changes_nothing(start_node):
     explosion = "$" + "..*" * 12
     for error, *command in [
         ("invalid JSON", "JSON.SET", "k", "$", '{"a":1,}'), ("invalid JSON", "JSON.SET", "k", "$", b'"\xff"'),
-        ("invalid JSON", "JSON.SET", "k", "$", b"\xef\xbb\xbf1"), ("invalid JSON", "JSON.SET", "k", "$", 2 ** 64),
+        ("invalid JSON", "JSON.SET", "k", "$", b"\xef\xbb\xbf1"), ("invalid JSON", "JSON.SET", "k", "$", 10 ** 400),
         ("invalid JSON", "JSON.ARRAPPEND", "k", "$.arrays", 1, ""), ("UTF-8", "JSON.SET", "k", b"$.\xff", 1),
         ("recursion", "JSON.SET", "k", "$", nested(129)), ("recursion", "JSON.SET", "k", "$", nested(100_000)),
         ("recursion", "JSON.SET", "k", "$.new", nested(128)), ("recursion", "JSON.ARRAPPEND", "k", "$..*", "[]"),
@@ -133,6 +134,7 @@ def test_bad_input_changes_nothing(start_node):
         ("out of bounds", "JSON.ARRINSERT", "k", "$.arrays[*]", 1, 0),
         ("not a number", "JSON.NUMMULTBY", "k", "$.numbers[*]", 10),
         ("at the root", "JSON.MSET", "k", "$", 1, "none", "$.a", 1),
+        ("parent does not exist", "JSON.MSET", "wide", "$", 1, "k", "$.x.y", 1), ("syntax", "JSON.GET", "k", "FORMAT", "EXPAND"),
         ("regular expressions", "JSON.DEL", "k", "$[?(@ =~ 'a')]"),
         ("64 levels", "JSON.DEL", "k", "$" + "[?@" * 65 + "]" * 65),
         ("64 levels", "JSON.GET", "k", "$[?" + "(" * 100_000), (OVER_BUDGET, "JSON.GET", "k", explosion),

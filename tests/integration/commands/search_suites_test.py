@@ -57,7 +57,7 @@ def rows_of(reply):
     def cell(name, value):
         if isinstance(value, list):
             return str(sorted(map(str, value)))
-        return f"{float(value):.5g}" if name.endswith(b"_score") else str(value).replace("-nan", "nan")
+        return str(round(float(value), 4) + 0.0) if name.endswith(b"_score") else str(value).replace("-nan", "nan")
     return sorted(sorted((name, cell(name, value)) for name, value in zip(row[::2], row[1::2])) for row in reply[1:])
 
 

@@ -135,6 +135,20 @@ def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     site.await_healthy()
 
 
+def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store):
+    for name in store.keys():
+        store.delete(name)
+    wait_until("the archive restores nothing", lambda: site.write() and
+               site.leader.status()["archive_restores_until_unix_ms"] == 0, SECONDS, 0.1)
+    site.archiver.kill()
+    site.archiver.wait(PROCESS_SECONDS)
+    for name in store.keys():
+        store.delete(name)
+    site.start_archiver(drill_every="0s")
+    site.await_healthy()
+    assert "never verified" in succeeded(ctl("status", node=site.leader))
+
+
 def test_a_drill_notices_a_retired_key(site):
     site.restart_archiver(drill_every="1s")
     write_keys(site.archivers_keys, new_key())

@@ -136,3 +136,9 @@ def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
         for step in steps(text):
             reader.follow("README.md", *step)
         wait_until("node 1 is dead", lambda: "node 1 has exited (killed by signal 9)" in cluster.said())
+
+
+def test_each_guarantee_names_tests_that_exist():
+    page = paths.ROOT / "docs" / "guarantees.md"
+    named = re.findall(r"\[`(test_\w+)`\]\((.*?)\)", page.read_text())
+    assert named and not [name for name, file in named if f"def {name}(" not in (page.parent / file).read_text()]

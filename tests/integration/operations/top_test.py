@@ -102,7 +102,7 @@ def test_names_appear_only_for_a_user_who_may_read_them(start_node):
     assert status == 200 and "mget" in anonymous and not any(word in anonymous for word in ("public", "127.0", "worker"))
     assert get(node.metrics_port, "/page/top")[0] == 401
     assert page(b"app:pass")[0] == page(b"viewer:wrong")[0] == page(b"default:")[0] == 403
-    assert {as_dict(entry)["username"] for entry in node.command("ACL", "LOG")} == {b"viewer", b"default"}
+    assert {as_dict(entry)["username"] for entry in node.command("ACL", "LOG")} == {"viewer", "default"}
     wait_until("a guesser is refused", lambda: "failed logins" in page(b"viewer:wrong")[1], pause=0)
 
     ok(node.command("HOTKEYS", "START", "METRICS", 1, "NET"))

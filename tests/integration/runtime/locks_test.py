@@ -134,6 +134,12 @@ def test_writes_stay_ordered_beside_long_readers(start_node):
             assert len(client.command("KEYS", "c*")) <= 6
 
 
+def test_the_record_of_a_backup_does_not_wait_for_a_reader(node):
+    """An archiver changes it every second, so it would stop the applier behind any slow read."""
+    with Holder(node, "{a}"):
+        assert node.command("RAFT.FETCH_BACKUP", "STORED", "/backups/monday") == "OK"
+
+
 def test_large_values_are_freed_in_the_background(client):
     """Every command that drops a large value hands it to the lazy-free thread, whose count returns to zero."""
     fields = [v for i in range(2000) for v in (f"f{i}", "v")]

@@ -284,7 +284,7 @@ def test_errors_are_those_that_programs_match(client):
     assert client.command("FT.DROPINDEX", "i", "DD") == "Unknown index name"
     assert client.pipeline([CREATE, CREATE]) == ["OK", "Index already exists"]
     assert "syntax" in error_of(client.command("FT.DROPINDEX", "i", "ALL"))
-    assert "'FT.AGGREGATE': search supports only" in error_of(client.command("FT.AGGREGATE", "i", "*"))
+    assert "'FT.SUGGET': this search command is not supported" in error_of(client.command("FT.SUGGET", "i", "a"))
     assert "db != 0" in error_of(client.pipeline([("SELECT", 1), ("FT.CREATE", "j", "SCHEMA", "t", "TAG")])[1])
     assert client.command("FT._LIST") == [b"i"]
 
@@ -302,7 +302,8 @@ def test_replies_have_the_shapes_of_redisearch(client):
         "identifier": b"t", "attribute": b"t", "type": b"TAG", "SEPARATOR": b",", "flags": []}
     assert client.command("FT.SEARCH", "i", "@t:{a}", "WITHSCORES") == {
         "attributes": [], "format": "STRING", "total_results": 1, "warning": [],
-        "results": [{"id": b"d:1", "score": 0.0, "extra_attributes": {b"t": b"a"}, "values": []}]}
+        "results": [{"id": b"d:1", "score": pytest.approx(0.487, abs=0.001), "extra_attributes": {b"t": b"a"},
+                     "values": []}]}
 
 
 def test_transactions_and_reading_scripts_can_search(client):
@@ -532,8 +533,11 @@ def test_a_few_large_documents_are_a_backlog_too(client):
     settle(client)
     stall(client)
     waited = stat(client, "write_wait_us")
-    client.pipeline([("EXPIRE", f"d:{i}", 600) for i in range(20)] + [("SET", "k", 1)])
-    wait_until("the writes have waited", lambda: stat(client, "write_wait_us") > waited)
+    client.pipeline([("HSET", f"d:{i}", "t", "b" * 100_000) for i in range(20)])
+    ok(client.command("SET", "uncovered", 1))
+    assert stat(client, "queued_keys") == 20
+    ok(client.command("HSET", "d:0", "t", "c"))
+    assert stat(client, "write_wait_us") > waited
 
 
 def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, client):

@@ -4,6 +4,7 @@ from redis.cluster import RedisCluster
 
 from testing import paths
 from testing.ctl import ctl, succeeded
+from testing.events import add_rule
 from testing.ports import free_port
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import Server
@@ -56,6 +57,15 @@ def test_cluster_serves_both_kinds_of_clients_on_its_way_to_shards(tmp_path):
             follow(machines, *step)
             counters.increment(client)
         add_shard(machines.servers[1], counters, client, args={"raft.secret-file": tmp_path / "1/etc/kiwi/secret"})
+
+
+def test_a_rule_for_events_without_a_hash_tag_prevents_shards(start_node):
+    node = start_node(tls=False)
+    add_rule(node.command, "log", "session:")
+    node.stop()
+    node.args |= CLUSTER_MODE | {"raft.port": free_port()}
+    new = Server(CLUSTER_MODE | {"raft.port": free_port()}, tls=False)
+    assert "lacks the hash tag" in ctl("shard", "add", *start_uninitialized([new]), node=node.start()).stderr
 
 
 def test_single_node_serves_both_kinds_of_clients_on_its_way_to_shards(start_node):

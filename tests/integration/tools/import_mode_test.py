@@ -8,6 +8,7 @@ import pytest
 from testing import paths, redis_diff
 from testing.cluster import wait_condition, wait_equal
 from testing.ctl import RunningImport, ctl, refusal, succeeded
+from testing.events import add_rule, events_in
 from testing.migration import as_importer, managed_url
 from testing.replication import NO_DELAY, differences, follow, source_url, start_sentinels
 from testing.resp import error_of, info, ok
@@ -55,6 +56,13 @@ def test_nothing_expires_until_the_mode_ends_even_across_a_restart(checkpoint, n
     assert node.command("KEYS", "*") == [b"renewed"]
     wait_until("the overdue keys are removed", lambda: node.command("DBSIZE") == 1)
     assert info(node, "health")["health"] == "healthy"
+
+
+def test_an_import_raises_one_durable_event(node):
+    add_rule(node.command, "log", "")
+    write_overdue_data(begin_import(node))
+    succeeded(ctl("import", "--finish", node=node))
+    assert events_in(node.command, "log")[0] == (1, "import", "")
 
 
 def test_a_backup_of_partial_data_keeps_the_mode(node, start_node, tmp_path):

@@ -311,7 +311,7 @@ TEST_F(GraphTest, FindsMostNeighboursDespiteFilterAndOutlier) {
         Parse("@g:{1}=>[KNN 10 @v $v EF_RUNTIME 20]\tPARAMS\t2\tv\t" + RandomVector());
     const std::vector<Hit> exact = Search(request, {{{.segment = segment_.get()}}}).hits;
     const std::vector<uint32_t> entries = graphs_->Search(
-        1, request.query.distance->vector, 20, [](uint32_t) { return true; }, never_);
+        1, request.query.distances[0].range.vector, 20, [](uint32_t) { return true; }, never_);
     EXPECT_EQ(entries.size(), 20u);  // Otherwise the evaluation would fall back on a scan.
     for (const Hit& hit : Search(request, {{{segment_.get(), nullptr, graphs_.get()}}}).hits) {
       EXPECT_EQ(std::stoi(hit.key) % 2, 1);
@@ -333,8 +333,8 @@ TEST_F(GraphTest, ZeroVectorsDoNotDisplaceNeighbours) {
   };
   IndexVectors("COSINE", [&](int i) { return i % 20 == 0 ? VectorOf({0}) : random_signs(); });
   const Request request = Parse("*=>[KNN 10 @v $v]\tPARAMS\t2\tv\t" + random_signs());
-  const std::vector<uint32_t> entries =
-      graphs_->Search(1, request.query.distance->vector, 10, [](uint32_t) { return true; }, never_);
+  const std::vector<uint32_t> entries = graphs_->Search(
+      1, request.query.distances[0].range.vector, 10, [](uint32_t) { return true; }, never_);
   ASSERT_EQ(entries.size(), 10u);
   for (const DocId doc : entries) EXPECT_NE(std::stoi(std::string(segment_->key(doc))) % 20, 0);
 }
