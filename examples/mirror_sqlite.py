@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Keeps an SQLite table equal to the hashes with a prefix, by following their durable events (docs/guides/events.md)."""
+"""Keeps an SQLite table equal to the hashes with a prefix, through their durable events (docs/guides/events.md)."""
 import argparse
 import json
 import re

@@ -134,6 +134,7 @@ std::string Table(const std::vector<TableRow>& rows) {
 
 std::string DescribeSize(int64_t bytes) {
   const auto amount = static_cast<double>(bytes);
+  if (amount < 1e3) return fmt::format("{} B", bytes);
   if (amount < 1e6) return fmt::format("{:.0f} kB", amount / 1e3);
   if (amount < 1e9) return fmt::format("{:.1f} MB", amount / 1e6);
   return fmt::format("{:.1f} GB", amount / 1e9);

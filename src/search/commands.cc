@@ -181,13 +181,17 @@ void FtAlter(Context& ctx) {
     return ctx.reply.Error("SKIPINITIALSCAN is not supported");
   if (!EqualsIgnoreCase(ctx.args[2], "schema") || !EqualsIgnoreCase(ctx.args[3], "add"))
     return ctx.reply.Error("Unknown action passed to ALTER SCHEMA");
+  // Parsed behind the present fields, a stray option would change the last of them.
+  std::vector<std::string_view> added = {"ON", index->schema()->on_json ? "JSON" : "HASH",
+                                         "SCHEMA"};
+  added.insert(added.end(), ctx.args.begin() + 4, ctx.args.end());
+  if (const auto alone = search::ParseSchema(added); !alone.ok())
+    return ctx.reply.Error(alone.status().message());
   const std::vector<std::string> stored = search::PrintSchema(*index->schema());
   std::vector<std::string_view> args(stored.begin(), stored.end());
   args.insert(args.end(), ctx.args.begin() + 4, ctx.args.end());
   const auto schema = search::ParseSchema(args);
   if (!schema.ok()) return ctx.reply.Error(schema.status().message());
-  if ((*schema)->fields.size() == index->schema()->fields.size())
-    return ctx.reply.Error("No fields provided");
   ChangeDefinition(
       ctx, {std::string(kIndexCommand), index->name(), search::EncodeDefinition(**schema), "ALTER",
             search::EncodeDefinition(*index->schema())});
@@ -338,9 +342,9 @@ void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
       return search::ReplyHybrid(
           table, static_cast<double>(SystemClock().MonotonicNs() - begin_ns) / kNsPerMs, ctx.reply);
     if (!plan->cursor) return search::ReplyTable(table, ctx.reply);
-    const Result<search::CursorPage> page = ctx.server->search->cursors().Open(
-        std::move(table), {ctx.session->id(), begin_ns}, {ctx.session->user().name, index->name()},
-        *plan->cursor, OwnShard(ctx));
+    const Result<search::CursorPage> page =
+        ctx.server->search->cursors().Open(std::move(table), {ctx.session->id(), begin_ns},
+                                           ctx.session->user().name, *plan->cursor, OwnShard(ctx));
     page.ok() ? ReplyCursorPage(*page, ctx.reply) : ctx.reply.Error(page.status().message());
   };
   if (auto* const shards = ShardsOf(ctx)) {
@@ -367,7 +371,7 @@ void FtCursor(Context& ctx) {
   if (ctx.detached == nullptr)
     return ctx.reply.Error("ERR a transaction or script cannot use a cursor");
   ArgParser parser(ctx.args, 1);
-  search::CursorRequest request{.owner = {}, .deletes = parser.Eat("del")};
+  search::CursorRequest request{.owner = ctx.session->user().name, .deletes = parser.Eat("del")};
   parser.Require(request.deletes || parser.Eat("read"), "Unknown subcommand");
   const std::string_view name = parser.Next();
   request.id = static_cast<uint64_t>(parser.IntAtLeast(0, "Bad cursor ID"));
@@ -375,9 +379,8 @@ void FtCursor(Context& ctx) {
     request.count = static_cast<uint64_t>(parser.IntAtLeast(0, "Bad value for COUNT"));
   parser.Require(parser.done());
   if (!parser.Check(ctx)) return;
-  const IndexRef index = FindIndexToQuery(ctx, "ft.cursor", name);
-  if (index == nullptr) return;
-  request.owner = {ctx.session->user().name, index->name()};
+  // The cursors of a dropped index can still be deleted.
+  if (!request.deletes && FindIndexToQuery(ctx, "ft.cursor", name) == nullptr) return;
   const bool foreign =
       ShardsOf(ctx) != nullptr && !search::Cursors::BelongsTo(request.id, OwnShard(ctx));
   const search::CursorPage page = foreign ? ShardsOf(ctx)->ReadForeignCursor(request)
@@ -434,8 +437,9 @@ constexpr CommandSpec kSearchCommands[] = {
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Adds fields to a search index, and builds it again."},
          kDefinitionTraits),
-    Spec("ft.config", FtConfig, -3, kReadOnly, kNoKeys,
-         {"GET (option | *)", "8.0.0", "O(1)", "Returns the defaults and limits of queries."}),
+    Spec("ft.config", FtConfig, -3, kReadOnly | kAllStripes, kNoKeys,
+         {"GET (option | *)", "8.0.0", "O(1)", "Returns the defaults and limits of queries."},
+         kQueryTraits),
     Spec("ft.create", FtCreate, -5, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
           "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "

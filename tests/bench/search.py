@@ -104,6 +104,16 @@ def filters(turn):
     return figures
 
 
+def groups(turn):
+    chance, phase = random.Random(1), turn.workload.phases[1]
+    turn.create("category TAG price NUMERIC")
+    loaded = turn.load(("HSET", f"doc:{n}", "category", f"c{chance.randrange(1000)}", "price", chance.randrange(10_000))
+                       for n in range(turn.size))
+    request = "FT.AGGREGATE index * GROUPBY 1 @category REDUCE COUNT 0 REDUCE SUM 1 @price".split()
+    assert sum(int(row[3]) for row in turn.call(*request)[1:]) == turn.size
+    return [loaded, turn.run(turn.with_file(phase, [request]))]
+
+
 def texts(turn):
     chance = random.Random(1)
     words = ["".join(chance.choices("abcdefghijklmnopqrstuvwxyz", k=chance.randint(4, 10))) for _ in range(50_000)]
@@ -166,5 +176,5 @@ def vectors(turn):
 
 def turn(bench, workload, side, stack):
     """Returns {title of a phase: its figures}."""
-    play = {"search-filters": filters, "search-texts": texts, "search-vectors": vectors}[workload.name]
+    play = {f"search-{each.__name__}": each for each in (filters, groups, texts, vectors)}[workload.name]
     return dict(zip((phase.title for phase in workload.phases), play(Turn(bench, workload, side, stack))))

@@ -226,6 +226,8 @@ WORKLOADS = (
            Phase("Search: 2,000 SETs a second, without queries", SET, 100_000, seconds=5, rate=2000),
            Phase("Search: 2,000 SETs a second, beside tag queries", SET, 100_000, seconds=5, rate=2000),
            peer="kvrocks"),
+    search("groups", 1, "a million hashes by a tag and a number", 1_000_000,
+           queries("GROUPBY with COUNT and SUM into 1,000 groups, one client", connections=1), alone=True),
     search("texts", 1, "100,000 texts of 1 KB", 100_000, queries("two frequent words"), alone=True),
     search("vectors", 1, f"100,000 vectors of {DIMENSIONS} dimensions", 100_000,
            queries(f"the {PAGE} nearest vectors, at a recall of {RECALL}", 15, ratio=1.0), peer="redis"),

@@ -32,7 +32,8 @@ def write_commands(writer, number):
     key = f"{{{writer}}}k:{number}"
     if number % 2:
         return [("MULTI",), ("SET", key, 1), ("SET", f"{key}:brief", 1, "PX", 50), ("EXEC",)]
-    return [("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('SET', KEYS[2], 1, 'PX', 50)", 2, key, f"{key}:brief")]
+    return [("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('SET', KEYS[2], 1, 'PX', 50)", 2, key,
+             f"{key}:brief")]
 
 
 class EventsRun:
@@ -79,7 +80,8 @@ class EventsRun:
         acknowledged = set(self.acknowledged[writer])
         order = [int(key.split(":")[1]) for _, _, key in events if not key.endswith("brief")]
         if by_key != wanted:
-            raise WrongEvents({key: by_key.get(key) for key in {*wanted, *by_key} if by_key.get(key) != wanted.get(key)})
+            raise WrongEvents({key: by_key.get(key) for key in {*wanted,
+                                                                *by_key} if by_key.get(key) != wanted.get(key)})
         if [seq for seq, _, _ in events] != list(range(1, len(events) + 1)):
             raise WrongEvents(f"the sequence of {stream} has a gap")
         if [number for number in order if number in acknowledged] != self.acknowledged[writer]:
@@ -96,7 +98,8 @@ class EventsRun:
             while time.monotonic() < begin + seconds:
                 self.nemesis.round(lambda text: print(f"{time.monotonic() - begin:7.1f} s  {text}", flush=True))
             before = list(map(len, self.acknowledged))
-            wait_until("all write again", lambda: all(len(now) > then + 3 for now, then in zip(self.acknowledged, before)))
+            wait_until("all write again",
+                       lambda: all(len(now) > then + 3 for now, then in zip(self.acknowledged, before)))
         finally:
             self.stop.set()
             join_all(threads)

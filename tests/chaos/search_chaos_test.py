@@ -1,7 +1,7 @@
 """Transactions move tokens between documents while a nemesis injects faults. A query must find each token exactly once.
 
 Each move raises the token's serial number. A query must not find a lower number than was acknowledged, or than another
-query had found, before it began. Each document that holds a token has a share of 1, so the SUM of the shares never changes.
+query had found, before it began. The holder of a token has a share of 1, so the SUM of the shares never changes.
 """
 import collections
 import json
@@ -122,7 +122,8 @@ class SearchRun:
         sums = chance.random() < 0.3
         reply = client.command(*(
             ("FT.AGGREGATE", index, "*", *load, "GROUPBY", 0, "REDUCE", "SUM", 1, "@share", "AS", "sum") if sums else
-            ("FT.SEARCH", index, "@holds:{%s}" % "|".join(f"t{token}" for token in tokens), "RETURN", 2, "holds", "serial")))
+            ("FT.SEARCH", index, "@holds:{%s}" % "|".join(f"t{token}" for token in tokens), "RETURN", 2, "holds",
+             "serial")))
         if isinstance(reply, RespError):
             if not reply.startswith(REFUSALS):
                 self.wrong.append(reply)

@@ -249,6 +249,16 @@ def test_the_recipe_for_langgraph_continues_its_thread_after_a_crash(cluster, no
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("protocol", ["2", "3"])
+@pytest.mark.parametrize("program, script", [(REDISVL_PYTHON, "search_methods.py"), ("node", "search_methods.js")],
+                         ids=["redis-py", "node-redis"])
+def test_each_search_method_works_or_is_refused(cluster, node_modules, program, script, protocol):
+    done = subprocess.run([program, HERE / script, str(cluster.followers()[0].port), protocol], text=True, check=False,
+                          env=os.environ | {"NODE_PATH": str(node_modules)}, capture_output=True)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.soak
 def test_the_recipe_for_a_semantic_cache_asks_the_model_once(cluster):
     prelude = "from redis_vl import embed\ndef ask_model(prompt): print('asked'); return 'Paris'\n"
     assert run_recipe(cluster, "A semantic cache", (), [REDISVL_PYTHON, "-c"], prelude,

@@ -201,7 +201,8 @@ uint64_t Stream::Trim(const StreamTrim& trim, std::shared_ptr<void>* garbage) {
     if (whole > kFreedAtOnce) *garbage = std::make_shared<Leaves>(std::move(removed));
   }
   if (partly) size_ -= TrimLeaf(trim);
-  if (size_ != before) FindEdges();
+  if (size_ != before) first_entry_ = Edge(/*last=*/false);
+  if (size_ == 0) last_entry_ = {};
   return before - size_;
 }
 

@@ -187,7 +187,7 @@ constexpr CommandSpec kHotKeysSubcommands[] = {
          {"", "8.6.0", "O(1)", "Discards the results of a stopped session."},
          {.tips = "request_policy:special"}),
     Spec(
-        "start", HotKeysStart, -2, kHotKeysFlags, kNoKeys,
+        "start", HotKeysStart, -4, kHotKeysFlags, kNoKeys,
         {"METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count "
          "slot...]",
          "8.6.0", "O(1)", "Starts to track the keys that take the most processor time or traffic."},
@@ -205,8 +205,7 @@ constexpr CommandSpec kTopCommands[] = {
     Spec("raft.top", RaftTop, 1, kAdmin | kNoScript | kStale, kNoKeys,
          {"", "7.0.0", "O(1)",
           "Returns the latest report of kiwi-ctl top as JSON, and keeps the cluster sampling for "
-          "ten "
-          "seconds. The first reports are incomplete."}),
+          "ten seconds. The first reports are incomplete."}),
 };
 
 }  // namespace

@@ -60,7 +60,12 @@ Execution::~Execution() = default;
 
 Status Execution::Charge(size_t bytes) {
   if (!stop_.Spend(8 + bytes / 8)) return stop_.status();
-  if ((bytes_ += bytes) <= bytes_max_) return {};
+  bytes_ += bytes;
+  return CheckRoom(0);
+}
+
+Status Execution::CheckRoom(size_t bytes) const {
+  if (bytes_ + bytes <= bytes_max_) return {};
   return Refusal("ERR the aggregation exceeds {} bytes; load fewer properties, or narrow the query",
                  bytes_max_);
 }
@@ -124,7 +129,7 @@ Status Execution::Group(const GroupStage& group, Held& held, const Row& row, siz
   KIWI_ASSIGN_OR_RETURN(size_t at, FindGroup(group, held));
   size_t bytes = 0;
   for (const Reducer& reducer : group.reducers) {
-    bytes += held.reductions[at++].Add(reducer, row);
+    KIWI_RETURN_IF_ERROR(CheckRoom(bytes += held.reductions[at++].Add(reducer, row)));
     stop_.Spend(reducer.kind == Reducer::Kind::kCount ? 1 : row[reducer.column].memory_bytes() / 8);
   }
   return Charge(bytes);

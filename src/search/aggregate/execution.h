@@ -39,6 +39,8 @@ class Execution {
 
   // Takes a row of Plan::loaded, which it may change. Not for kMerge.
   Status Add(Row& row);
+  // Fails if `bytes` more would exceed the limit.
+  Status CheckRoom(size_t bytes) const;
   // Counts matches that were not added, because they are beyond the page of the first stage.
   void Skip(uint64_t rows) { skipped_ += rows; }
   // Takes the result of a kShard, and checks its untrusted bytes. Only for kMerge.

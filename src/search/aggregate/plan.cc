@@ -85,6 +85,8 @@ class PlanParser {
     if (plan_.cursor) return Unsupported("WITHCURSOR in FT.HYBRID");
     if (!vector_.empty()) syntax_.parameters[kVectorParameter] = vector_;
 
+    // The filter must not reach beyond its parentheses in `vector_query`.
+    KIWI_RETURN_IF_ERROR(ParseQuery(schema_, filter_, syntax_).status());
     plan_.searches.push_back(plan_.searches[0]);
     KIWI_RETURN_IF_ERROR(SetQuery(text, syntax_, &plan_.searches[0]));
     KIWI_RETURN_IF_ERROR(SetQuery(vector_query, syntax_, &plan_.searches[1]));
@@ -232,7 +234,6 @@ class PlanParser {
     const std::string target = QuoteField(WithoutAt(field));
     const std::string parameter =
         is_name ? std::string(std::exchange(vector_, "")) : "$" + std::string(kVectorParameter);
-    std::string_view filter = "*";
     size_t k = 10;
     std::string knn_options;
     std::optional<double> radius;
@@ -259,13 +260,13 @@ class PlanParser {
     }
     if (is_range && !radius) return Refusal("Missing required argument RADIUS");
     if (args_.Take("FILTER")) {
-      KIWI_ASSIGN_OR_RETURN(filter, ReadVectorFilter());
+      KIWI_ASSIGN_OR_RETURN(filter_, ReadVectorFilter());
     }
     if (args_.Take("YIELD_SCORE_AS")) KIWI_RETURN_IF_ERROR(ReadYield(args_, Source::kDistance, 1));
     if (!radius)
-      return fmt::format("({})=>[KNN {} {} {}{} AS __distance]", filter, k, target, parameter,
+      return fmt::format("({})=>[KNN {} {} {}{} AS __distance]", filter_, k, target, parameter,
                          knn_options);
-    return fmt::format("({}) {}:[VECTOR_RANGE {} {}]=>{{$YIELD_DISTANCE_AS:__distance}}", filter,
+    return fmt::format("({}) {}:[VECTOR_RANGE {} {}]=>{{$YIELD_DISTANCE_AS:__distance}}", filter_,
                        target, *radius, parameter);
   }
 
@@ -408,19 +409,28 @@ class PlanParser {
 
   Status ResolveLoad(const WrittenStep& step) {
     if (grouped_) return Refusal("LOAD cannot be applied after projectors or reducers");
-    if (step.kind == WrittenStep::Kind::kLoadAll)
+    // LOAD returns the original value of a field that an earlier step has used.
+    const auto restore_case = [](Column& column) {
+      if (std::exchange(column.lowercased, false)) column.source = Source::kDocument;
+    };
+    if (step.kind == WrittenStep::Kind::kLoadAll) {
+      std::ranges::for_each(columns_, restore_case);
       return std::exchange(loads_all_, true)
                  ? Status()
                  : AddColumn({.name = {}, .source = Source::kRest}).status();
+    }
     for (Arguments args(step.words); !args.empty();) {
       const std::string_view source = WithoutAt(*args.Text(""));
       std::string_view name = source;
       if (args.Take("AS")) {
         KIWI_ASSIGN_OR_RETURN(name, args.Text("LOAD path AS name"));
       }
-      const std::optional<size_t> known = FindNamed(name);
-      if (known) columns_[*known].hidden = false;
-      if (!known) KIWI_RETURN_IF_ERROR(Load(source, name, /*explicitly=*/true).status());
+      if (const std::optional<size_t> known = FindNamed(name)) {
+        columns_[*known].hidden = false;
+        restore_case(columns_[*known]);
+      } else {
+        KIWI_RETURN_IF_ERROR(Load(source, name, /*explicitly=*/true).status());
+      }
     }
     return {};
   }
@@ -492,13 +502,13 @@ class PlanParser {
       const auto* const apply = std::get_if<ApplyStage>(&stage);
       if (apply == nullptr || apply->column == key.column) return;
     }
-    // Without SORTBY, every page must be in the order of the keys, but FT.SEARCH ranks by score.
     const Column& column = plan_.loaded[key.column];
-    if (arrange->keys.size() == 1 ? search.query.scored_clauses != 0
-                                  : column.source != Source::kIndex)
-      return;
-    if (arrange->keys.size() == 2)
+    if (arrange->keys.size() == 1 ? search.with_scores : column.source != Source::kIndex) return;
+    if (arrange->keys.size() == 2) {
       search.sort = {.field = column.position, .descending = key.descending};
+    } else {
+      search.query.scored_clauses = 0;  // Without scores, the page is in the order of the keys.
+    }
     search.limit = arrange->offset + arrange->limit;
     plan_.ranked = true;
   }
@@ -512,6 +522,7 @@ class PlanParser {
       if (column.source == Source::kDocument) returned.push_back(std::move(field));
     }
     for (Request& search : plan_.searches) {
+      if (search.with_scores) KIWI_RETURN_IF_ERROR(CheckScorer(search));
       search.returned = returned;
       search.appends_document = loads_all_;
       search.marks_json_types = true;
@@ -524,7 +535,8 @@ class PlanParser {
   Arguments args_;
   Syntax syntax_;
   std::deque<WrittenStep> steps_;
-  std::string_view vector_;  // The vector of FT.HYBRID, unless a parameter holds it.
+  std::string_view vector_;        // The vector of FT.HYBRID, unless a parameter holds it.
+  std::string_view filter_ = "*";  // Of that vector's search.
   size_t window_ = 20;
 
   Plan plan_;

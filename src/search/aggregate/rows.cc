@@ -19,8 +19,11 @@ namespace {
 // Fills one row after the other.
 class RowLoader {
  public:
-  explicit RowLoader(const Plan& plan)
-      : plan_(plan), on_json_(plan.searches[0].schema->on_json), row_(plan.loaded.size()) {
+  RowLoader(const Plan& plan, Execution* execution)
+      : plan_(plan),
+        execution_(*execution),
+        on_json_(plan.searches[0].schema->on_json),
+        row_(plan.loaded.size()) {
     for (size_t i = 0; i < plan.loaded.size(); ++i) {
       if (plan.loaded[i].source == Column::Source::kRest) {
         rest_ = i;
@@ -31,8 +34,9 @@ class RowLoader {
   }
 
   // `segment` may be null unless a column needs it. `distance_of` takes Column::position.
-  Row& Load(std::string_view key, double score, auto distance_of, const Segment* segment, DocId doc,
-            const Content& content) {
+  Status Add(std::string_view key, double score, auto distance_of, const Segment* segment,
+             DocId doc, const Content& content) {
+    size_t bytes = 0;  // Any number of columns may name one large field.
     for (size_t i = 0; i < row_.size(); ++i) {
       const Column& column = plan_.loaded[i];
       if (column.source == Column::Source::kKey) {
@@ -47,9 +51,11 @@ class RowLoader {
       } else {
         row_[i] = i == rest_ ? Value(Value::List()) : Value();
       }
+      if (const std::string* const text = row_[i].text())
+        KIWI_RETURN_IF_ERROR(execution_.CheckRoom(bytes += text->size()));
     }
     for (const auto& [name, text] : content) ReadDocument(name, text);
-    return row_;
+    return execution_.Add(row_);
   }
 
  private:
@@ -82,6 +88,7 @@ class RowLoader {
   }
 
   const Plan& plan_;
+  Execution& execution_;
   const bool on_json_;
   std::unordered_map<std::string_view, size_t> by_name_;
   std::optional<size_t> rest_;
@@ -157,7 +164,7 @@ Status AddMatchedRows(const Plan& plan, const MatchedSegment& matched, Execution
   const std::vector<double> scores =
       ScoreAll(search, segment, matched.statistics, matched.docs, stop);
   Matcher matcher(*search.schema, segment, stop);
-  RowLoader loader(plan);
+  RowLoader loader(plan, &execution);
   Content content;
   size_t number = 0;
   Status status = stop.status();
@@ -168,8 +175,8 @@ Status AddMatchedRows(const Plan& plan, const MatchedSegment& matched, Execution
     const auto distance_of = [&](size_t i) {
       return matcher.DistanceOf(search.query.distances[i].range, doc);
     };
-    status = execution.Add(loader.Load(segment.key(doc), scores.empty() ? 0 : scores[number++],
-                                       distance_of, &segment, doc, content));
+    status = loader.Add(segment.key(doc), scores.empty() ? 0 : scores[number++], distance_of,
+                        &segment, doc, content);
     return true;
   });
   return status;
@@ -184,11 +191,11 @@ Status AddRankedRows(const Plan& plan, std::span<const Answer> pages, Execution&
       documents.push_back({hit.key, &ContentOf(pages[0], hit), hit.score, {hit.distance}});
     execution.Skip(std::max(pages[0].total, documents.size()) - documents.size());
   }
-  RowLoader loader(plan);
+  RowLoader loader(plan, &execution);
   for (const RankedDocument& document : documents) {
     const auto distance_of = [&document](size_t i) { return document.distances[i]; };
-    KIWI_RETURN_IF_ERROR(execution.Add(
-        loader.Load(document.key, document.score, distance_of, nullptr, 0, *document.content)));
+    KIWI_RETURN_IF_ERROR(
+        loader.Add(document.key, document.score, distance_of, nullptr, 0, *document.content));
   }
   return {};
 }

@@ -180,26 +180,54 @@ Bitmap Matcher::Intersection(const Clause& clause) {
   return matches;
 }
 
-void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, std::vector<WordPlace>* places) {
+void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, size_t places_max,
+                         std::set<std::pair<size_t, size_t>>* seen,
+                         std::vector<WordPlace>* places) {
   if (!HasWords(schema_, clause)) return;
-  for (const Clause& inner : clause.children) FindPlaces(inner, docs, places);
+  for (const Clause& inner : clause.children) FindPlaces(inner, docs, places_max, seen, places);
   for (const size_t field : clause.fields) {
     const FieldIndex& index = segment_.field(field);
     ForEachTerm(clause, field, [&](size_t term) {
-      if (!stop_.Spend(8 * index.postings[term].size())) return;
+      if (places->size() > places_max || !seen->emplace(field, term).second ||
+          !stop_.Spend(8 * index.postings[term].size()))
+        return;
       index.ForEachPosting(term, [&](DocId doc, std::string_view positions) {
+        if (!docs.Has(doc) || places->size() > places_max) return;
         uint64_t position = uint64_t{field} << 40;
-        for (const char* at = positions.data();
-             docs.Has(doc) && at != positions.data() + positions.size();)
+        for (const char* at = positions.data(); at != positions.data() + positions.size();)
           places->emplace_back(doc, position += TakeTrustedVarint(&at));
       });
     });
   }
 }
 
+// Halves the documents until their places are few enough to hold and to sort at once.
+void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
+  constexpr size_t kPlacesMax = 500'000;
+  const auto has_words = [this](const Clause& child) { return HasWords(schema_, child); };
+  if (std::ranges::count_if(all.children, has_words) < 2) return;
+  std::vector<DocId> candidates;
+  docs->ForEach([&candidates](DocId doc) {
+    candidates.push_back(doc);
+    return true;
+  });
+  *docs = Bitmap(segment_.size());
+  size_t step = candidates.size();
+  for (std::span<const DocId> rest = candidates; !rest.empty() && SpendPass();) {
+    step = std::min(step, rest.size());
+    Bitmap some(segment_.size());
+    for (const DocId doc : rest.first(step)) some.Add(doc);
+    if (AddNear(all, some, step == 1 ? SIZE_MAX : kPlacesMax, docs)) {
+      rest = rest.subspan(step);
+    } else {
+      step /= 2;
+    }
+  }
+}
+
 // Takes one child at a time, so that the memory does not grow with their number. A window is a span
 // of positions with a word of each child so far. Only the narrowest ones can lead to a match.
-void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
+bool Matcher::AddNear(const Clause& all, const Bitmap& docs, size_t places_max, Bitmap* near) {
   struct Window {
     DocId doc;
     uint64_t first;
@@ -208,14 +236,14 @@ void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
   };
   const auto has_words = [this](const Clause& child) { return HasWords(schema_, child); };
   const auto words = static_cast<uint64_t>(std::ranges::count_if(all.children, has_words));
-  if (words < 2) return;
   const uint64_t span_max = all.slop ? *all.slop + words - 1 : UINT64_MAX;
   std::optional<std::vector<Window>> windows;
   for (const Clause& child : all.children) {
     if (!has_words(child)) continue;
     std::vector<WordPlace> places;
-    FindPlaces(child, *docs, &places);
-    if (stop_.stopped()) return;
+    std::set<std::pair<size_t, size_t>> seen;
+    FindPlaces(child, docs, places_max, &seen, &places);
+    if (places.size() > places_max || !stop_.Spend(32 * places.size())) return false;
     std::ranges::sort(places);
     std::vector<Window> next;
     const auto keep = [&](const Window& window) {
@@ -233,7 +261,7 @@ void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
         keep({doc, first, std::max(last, after->second)});
       if (!all.in_order && after != places.begin() && after[-1].first == doc)
         keep({doc, after[-1].second, last});
-      if (!stop_.Spend(64)) return;
+      if (next.size() / 2 > places_max || !stop_.Spend(64)) return false;
     }
     // Of the windows that begin at one position, the shortest suffices.
     std::ranges::sort(next);
@@ -242,8 +270,8 @@ void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
     next.erase(repeated.begin(), repeated.end());
     windows = std::move(next);
   }
-  *docs = Bitmap(segment_.size());
-  for (const Window& window : windows.value_or(std::vector<Window>())) docs->Add(window.doc);
+  for (const Window& window : windows.value_or(std::vector<Window>())) near->Add(window.doc);
+  return true;
 }
 
 void Matcher::Narrow(const Clause& clause, Bitmap* docs) {

@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -48,8 +49,12 @@ class Matcher {
   void AddPhrase(const Clause& phrase, Bitmap* out);
   // Removes the documents in which the children's words are too far apart, or out of order.
   void NarrowByDistance(const Clause& all, Bitmap* docs);
-  // Appends the places of the clause's words in `docs`.
-  void FindPlaces(const Clause& clause, const Bitmap& docs, std::vector<WordPlace>* places);
+  // Adds those of `docs` that pass to *near. Returns false instead if they have too many places.
+  bool AddNear(const Clause& all, const Bitmap& docs, size_t places_max, Bitmap* near);
+  // Appends the places of the clause's words in `docs`, until they exceed `places_max`. Skips the
+  // fields and terms in *seen.
+  void FindPlaces(const Clause& clause, const Bitmap& docs, size_t places_max,
+                  std::set<std::pair<size_t, size_t>>* seen, std::vector<WordPlace>* places);
   void AddRange(const Clause& range, Bitmap* out);
   void AddRadius(const Clause& circle, Bitmap* out);
   // Charges for a pass over a bitmap.

@@ -53,7 +53,9 @@ class Arguments {
   Result<size_t> Integer(std::string_view option, size_t min, size_t max) {
     KIWI_ASSIGN_OR_RETURN(const std::string_view text, Text(option));
     int64_t value = 0;
-    if (!ParseInt64(text, &value)) return Bad(option, kWrongType);
+    // redis-py computes some durations as floats.
+    if (!ParseInt64(text.substr(0, text.size() - (text.ends_with(".0") ? 2 : 0)), &value))
+      return Bad(option, kWrongType);
     if (std::cmp_less(value, min) || std::cmp_greater(value, max)) {
       return Bad(option, fmt::format("Value must be between {} and {}", min, max));
     }

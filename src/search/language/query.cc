@@ -335,7 +335,7 @@ class QueryParser {
       Expect(")");
       return group;
     }
-    if (Take("@")) return Fielded(depth);
+    if (Take("@")) return Fielded(scope, depth);
     if (Take("{")) return Tags(scope);
     if (Take("[")) return Bracketed(scope);
     if (Take("\"")) return Phrase(scope);
@@ -379,7 +379,7 @@ class QueryParser {
     return pattern;
   }
 
-  Clause Fielded(int depth) {
+  Clause Fielded(const Scope& outer, int depth) {
     Scope scope;
     do {
       if (!scope.empty()) CountClause();
@@ -387,6 +387,10 @@ class QueryParser {
       if (std::ranges::find(scope, field) == scope.end()) scope.push_back(field);
     } while (TakeAdjacent("|"));
     if (!Take(":")) return Comparison(scope);
+    // Redis would look for words that are in both fields at once, which nobody means.
+    if (syntax_.dialect == 1 && !outer.empty() && outer != scope && !AtAnyOf("{["))
+      Fail(Refusal(
+          "Syntax error: in dialect 1 a field extends over `|`; use parentheses, or DIALECT 2"));
     if (Take("'")) return QuotedGroup(scope, depth + 1);
     // Tags and ranges belong to their field, and end the operand in every dialect.
     if (AtAnyOf("{[")) return Unary(scope, depth + 1);

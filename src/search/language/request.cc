@@ -235,7 +235,7 @@ Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Reques
     syntax->verbatim = true;
   } else if (option == "SCORER") {
     KIWI_ASSIGN_OR_RETURN(const std::string_view scorer, args.Text(option));
-    if (Keyword(scorer) != "BM25STD") return Unsupported("SCORER " + Keyword(scorer));
+    request->scorer = Keyword(scorer);
   } else if (option == "LANGUAGE") {
     KIWI_ASSIGN_OR_RETURN(const std::string_view language, args.Text(option));
     syntax->language = AsciiLower(Keyword(language));
@@ -252,6 +252,10 @@ Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Reques
     return option == "WITHCOUNT" || option == "WITHOUTCOUNT";  // The total is always exact.
   }
   return true;
+}
+
+Status CheckScorer(const Request& request) {
+  return request.scorer == Request().scorer ? Status() : Unsupported("SCORER " + request.scorer);
 }
 
 Status SetQuery(std::string_view text, const Syntax& syntax, Request* request) {
@@ -281,6 +285,8 @@ Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
     pending.restrictions.insert(pending.restrictions.begin(), std::move(query.filter));
     query.filter = {.kind = Clause::Kind::kAnd, .children = std::move(pending.restrictions)};
   }
+  if (request.with_scores || (!request.sort && !query.nearest && request.limit != 0))
+    KIWI_RETURN_IF_ERROR(CheckScorer(request));
   if (request.sort) KIWI_RETURN_IF_ERROR(ResolveSort(pending.sort_name, &request));
   if (pending.returned) {
     KIWI_RETURN_IF_ERROR(ParseReturned(Arguments(*pending.returned), &request));

@@ -59,6 +59,7 @@ struct Request {
   bool with_sort_keys = false;
   std::optional<std::vector<ReturnedField>> returned;  // Unset for the whole document.
   std::vector<std::string> distance_names;             // The names that return the distance.
+  std::string scorer = "BM25STD";
   std::optional<Highlight> highlight;
   bool all_json_matches = false;  // From dialect 3 on, a path returns the array of its matches.
   // Set by an aggregation. Each returned value of JSON begins with kJsonNumber or kJsonText.
@@ -80,6 +81,8 @@ Status CheckRequestSize(std::span<const std::string_view> args);
 // Reads the values of an option that these commands share. Returns false for any other option.
 Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Request* request,
                               Syntax* syntax);
+// Call this only if scores affect the reply. redis-py names TFIDF in every aggregation.
+Status CheckScorer(const Request& request);
 // Sets `request->query`.
 Status SetQuery(std::string_view text, const Syntax& syntax, Request* request);
 // Returns nullopt if `source` cannot name anything in a document.

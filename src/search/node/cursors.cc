@@ -37,7 +37,7 @@ Table Cursors::TakePage(Cursor* cursor) const {
   return page;
 }
 
-Result<CursorPage> Cursors::Open(Table table, CallId call, CursorOwner owner,
+Result<CursorPage> Cursors::Open(Table table, CallId call, std::string owner,
                                  const CursorOptions& options, uint32_t shard) {
   Cursor cursor{call, std::move(owner), options, std::move(table)};
   CursorPage page{.conclusive = true, .table = TakePage(&cursor)};

@@ -20,18 +20,9 @@
 
 namespace kiwi::search {
 
-// Only this user may read a cursor, and only by this index.
-struct CursorOwner {
-  std::string user;
-  std::string index;
-
-  static auto Fields(auto& o) { return std::tie(o.user, o.index); }
-  bool operator==(const CursorOwner&) const = default;
-};
-
 struct CursorRequest {
   uint64_t id = 0;
-  CursorOwner owner;
+  std::string owner;   // Only this user may read the cursor.
   uint64_t count = 0;  // 0: as many rows as before.
   bool deletes = false;
 
@@ -66,7 +57,7 @@ class Cursors {
   // Returns the first page of a final result, and keeps the rest. Fails with the error for the
   // client if the node holds too many cursors. A call that runs again, because it has met expired
   // keys, replaces its earlier cursor.
-  Result<CursorPage> Open(Table table, CallId call, CursorOwner owner, const CursorOptions& options,
+  Result<CursorPage> Open(Table table, CallId call, std::string owner, const CursorOptions& options,
                           uint32_t shard) KIWI_EXCLUDES(mu_);
   CursorPage ReadHere(const CursorRequest& request) KIWI_EXCLUDES(mu_);
   // Asks the other members too, so the caller must be able to wait.
@@ -79,7 +70,7 @@ class Cursors {
 
   struct Cursor {
     CallId call;
-    CursorOwner owner;
+    std::string owner;
     CursorOptions options;
     Table table;        // Its count is that of the unread rows,
     size_t offset = 0;  // which begin here.

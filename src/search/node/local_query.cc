@@ -248,10 +248,11 @@ class LocalQuery {
   }
 
   Status AnswerTooLarge() const {
-    return {
-        StatusCode::kInvalidArgument,
-        fmt::format("ERR the documents exceed {} bytes; lower LIMIT, or use RETURN or NOCONTENT",
-                    options_.bytes_max)};
+    return {StatusCode::kInvalidArgument,
+            fmt::format("ERR the documents exceed {} bytes; {}", options_.bytes_max,
+                        request_.marks_json_types
+                            ? "load fewer fields, make them SORTABLE, or narrow the query"
+                            : "lower LIMIT, or use RETURN or NOCONTENT")};
   }
 
   Status Lags() const {

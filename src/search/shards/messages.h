@@ -17,6 +17,7 @@
 #include "cluster/shards/node/store.h"
 #include "search/aggregate/execution.h"
 #include "search/language/request.h"
+#include "search/node/cursors.h"
 #include "search/node/index.h"
 #include "search/node/local_query.h"
 
@@ -72,6 +73,9 @@ struct ShardReply {
 // transport's thread.
 inline constexpr rpc::Method<ShardRequest, std::string> kQueryShard{"search.query", 60s,
                                                                     rpc::kLeaderOnly | rpc::kBulk};
+// Any node of the cursor's shard answers.
+inline constexpr rpc::Method<CursorRequest, CursorPage> kReadShardCursor{"search.shard-cursor", 5s,
+                                                                         rpc::kBulk};
 
 // Encodes an answer that was made with QueryOptions::for_merging. Fails with the error for the
 // client if it exceeds kShardAnswerBytesMax.

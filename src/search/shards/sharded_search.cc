@@ -40,7 +40,7 @@ ShardedSearch::ShardedSearch(const shards::LocalShard& local, shards::ChangeForw
     : local_(local), forwarder_(*forwarder), responder_(local, server, channel) {
   server->sharded_search = this;
   local.bus->Serve(
-      kReadCursor,
+      kReadShardCursor,
       [server](const CursorRequest& request) {
         return server->search->cursors().ReadHere(request);
       },
@@ -103,7 +103,7 @@ CursorPage ShardedSearch::ReadForeignCursor(const CursorRequest& request) {
        const shards::ShardInfo& shard : state->directory.shards) {
     if (!Cursors::BelongsTo(request.id, shard.id)) continue;
     for (const shards::NodeInfo& node : shard.nodes) {
-      local_.bus->Call({node.address, shard.id}, kReadCursor, request,
+      local_.bus->Call({node.address, shard.id}, kReadShardCursor, request,
                        [tally](Result<CursorPage> page) {
                          if (page.ok() && page->conclusive) tally->End(*std::move(page));
                        });

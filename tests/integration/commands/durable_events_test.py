@@ -59,7 +59,8 @@ def test_a_rule_selects_by_database_prefix_and_name(client):
         client.pipeline([("MSET", "s:1", 1, "other", 1), ("DEL", "s:1", "other"), ("SELECT", 1), ("SET", "s:2", 1),
                          ("SELECT", 0), ("SET", "s:3", "x" * 5000, "PX", 1)])
         wait_until("the key expires", lambda: client.command("XLEN", "log") == 4)
-        assert events_in(client.command, "log") == [(1, "new", "s:1"), (2, "del", "s:1"), (3, "new", "s:3"), (4, "expired", "s:3")]
+        assert events_in(client.command, "log") == [(1, "new", "s:1"), (2, "del", "s:1"), (3, "new", "s:3"),
+                                                    (4, "expired", "s:3")]
         last = pairs(client.command("XRANGE", "log", "-", "+")[-1][1])
         assert (last[b"value"], last[b"truncated"]) == (b"x" * 4096, b"1")
     finally:
@@ -95,16 +96,19 @@ def test_bad_rules_are_refused(start_node):
     ok(node.command("SET", "text", 1))
     add_rule(node.command, "log", "replaced", "del", 6000)
     add_rule(node.command, "log", "a", "set", 6000)
-    for rule, why in (("s PREFIX a ON expird MAXLEN 1", "unknown event 'expird'"), ("s PREFIX a ON set, MAXLEN 1", "unknown"),
+    for rule, why in (("s PREFIX a ON expird MAXLEN 1", "unknown event 'expird'"),
+                      ("s PREFIX a ON set, MAXLEN 1", "unknown"),
                       ("s PREFIX a ON set MAXLEN 0", "MAXLEN"), ("s PREFIX a ON set MAXLEN 9999999999", "MAXLEN"),
-                      ("s PREFIX a ON set MAXLEN 10000", "quarter of maxmemory"), ("s ON set PREFIX a MAXLEN 1", "syntax"),
+                      ("s PREFIX a ON set MAXLEN 10000", "quarter of maxmemory"),
+                      ("s ON set PREFIX a MAXLEN 1", "syntax"),
                       ("s PREFIX a ON set MAXLEN 1 VALUES", "VALUES"), ("text PREFIX a ON set MAXLEN 1", "WRONGTYPE")):
         assert why in error_of(node.command("EVENTS", "ADD", *rule.split())), rule
     ok(node.command("ACL", "SETUSER", "app", "on", "nopass", "~a*", "+@all"))
     with node.client() as client:
         ok(client.command("AUTH", "app", ""))
         for stream, prefix in (("a-log", "b"), ("b-log", "a")):
-            assert "NOPERM" in error_of(client.command("EVENTS", "ADD", stream, "PREFIX", prefix, "ON", "*", "MAXLEN", 1))
+            assert "NOPERM" in error_of(client.command("EVENTS", "ADD", stream, "PREFIX", prefix, "ON", "*", "MAXLEN",
+                                                       1))
         assert "NOPERM" in error_of(client.command("EVENTS", "DEL", "log"))
         ok(client.command("SET", "a", 1))
     assert events_in(node.command, "log") == [(1, "set", "a")]
@@ -140,7 +144,8 @@ def test_keys_that_expire_together_give_one_event_each_although_the_leader_dies(
     cluster = start_cluster()
     leader, follower = cluster.leader(), cluster.followers()[0]
     add_rule(follower.command, "log", "k", "expired")
-    ok(follower.command("EVAL", "for i = 1, ARGV[1] do redis.call('SET', 'k' .. i, 1, 'PX', 500) end return 1", 0, count))
+    ok(follower.command("EVAL", "for i = 1, ARGV[1] do redis.call('SET', 'k' .. i, 1, 'PX', 500) end return 1", 0,
+                        count))
     ok(follower.command("XREAD", "COUNT", 1, "BLOCK", 0, "STREAMS", "log", 0))
     leader.kill()
     wait_until("all keys have expired", lambda: follower.ask("DBSIZE") == 1, 60)
@@ -157,7 +162,8 @@ def test_the_recipe_mirrors_hashes_into_sqlite(node, tmp_path):
     for commands, wanted in (
             ([("HSET", "user:1", "a", 1), ("SET", "user:2", "text")], {"user:1": {"a": "1"}}),
             ([("RENAME", "user:1", "user:2"), ("HSET", "user:2", "b", 2)], {"user:2": {"a": "1", "b": "2"}}),
-            ([("DEL", "user:2"), ("HSET", "user:3", "a", 3), ("XTRIM", "changes:user:", "MAXLEN", 1)], {"user:3": {"a": "3"}}),
+            ([("DEL", "user:2"), ("HSET", "user:3", "a", 3), ("XTRIM", "changes:user:", "MAXLEN", 1)],
+             {"user:3": {"a": "3"}}),
             ([("FLUSHALL",)], {})):
         for command in commands:
             ok(node.command(*command))

@@ -331,7 +331,8 @@ def test_a_recovery_compares_the_survivor_with_the_archive(start_cluster, archiv
     leader.kill()
     other.kill()
     survivor.start(wait=False)
-    wait_until("it knows the archive again", lambda: survivor.ask("RAFT.STATUS") and survivor.status()["archived_index"])
+    wait_until("it knows the archive again",
+               lambda: survivor.ask("RAFT.STATUS") and survivor.status()["archived_index"])
 
     def plan():
         result = try_recover([survivor])

@@ -125,9 +125,11 @@ def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     stored = bytearray(store.get(name))
     stored[len(stored) // 2] ^= 1
     store.put(name, bytes(stored if damage == "flipped" else stored[:len(stored) // 2]))
-    wait_until("a drill is due", lambda: site.write() > site.leader.status()["archive_verified_unix_ms"] + 3000, pause=0.5)
+    wait_until("a drill is due", lambda: site.write() > site.leader.status()["archive_verified_unix_ms"] + 3000,
+               pause=0.5)
     site.restart_archiver(drill_every="3s")
-    wait_until("the drill fails", lambda: "drill has failed" in site.leader.conditions().get("archive-failed", ""), SECONDS)
+    wait_until("the drill fails", lambda: "drill has failed" in site.leader.conditions().get("archive-failed", ""),
+               SECONDS)
     site.archiver.kill()  # Its next drill would clear the condition.
     site.await_condition("archive-failed", "the restore drill has failed")
     site.restart_archiver()
@@ -135,6 +137,8 @@ def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     site.await_healthy()
 
 
+# SeaweedFS keeps listing an emptied folder, so an archiver refuses to begin there.
+@pytest.mark.parametrize("store", ["fake"], indirect=True)
 def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store):
     for name in store.keys():
         store.delete(name)

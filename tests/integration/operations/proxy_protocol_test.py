@@ -36,12 +36,14 @@ def test_only_a_trusted_proxy_names_the_client(start_node):
     for header, address in [
             (TEXT, "203.0.113.9:4711"), (b"PROXY TCP6 2001:db8::9 ::1 1 2\r\n", "[2001:db8::9]:1"),
             (b"PROXY TCP6 ::ffff:203.0.113.9 ::1 1 2\r\n", "203.0.113.9:1"),
-            (binary(0x21, 0x11, v4 + b"\x04\x00\x01x"), "203.0.113.9:4711"), (binary(0x21, 0x21, v6), "[2001:db8::9]:4711"),
+            (binary(0x21, 0x11, v4 + b"\x04\x00\x01x"), "203.0.113.9:4711"),
+            (binary(0x21, 0x21, v6), "[2001:db8::9]:4711"),
             (binary(0x20, 0, b""), "127.0.0.1:"), (b"PROXY UNKNOWN\r\n", "127.0.0.1:"), (b"", "127.0.0.1:"),
             (TEXT + b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n", "203.0.113.9:4711")]:
         assert f" addr={address}" in answer(port, header), header
     for header in (b"PROXY TCP4 nowhere 10.0.0.1 1 2\r\n", b"PROXY TCP4 1.1.1.1 1.1.1.1 65536 2\r\n",
-                   b"PROXY " + b"x" * 200, binary(0x21, 0x11, v4[:11]), binary(0x31, 0x11, v4), SIGNATURE + b"!\x11\xff\xff"):
+                   b"PROXY " + b"x" * 200, binary(0x21, 0x11, v4[:11]), binary(0x31, 0x11, v4),
+                   SIGNATURE + b"!\x11\xff\xff"):
         assert answer(port, header) == "", header
     said = answer(port, TEXT, source="127.0.0.2")
     assert said.startswith("-ERR unknown command") and " addr=127.0.0.2:" in said

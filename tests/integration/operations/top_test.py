@@ -99,7 +99,8 @@ def test_names_appear_only_for_a_user_who_may_read_them(start_node):
         status, anonymous = page()
         assert names(json.loads(page(b"viewer:pass")[1])["large_keys"]) == [None, "public:1"]
     assert names(report["prefixes"]) == [None, "public:"] and "secret" not in json.dumps(report)
-    assert status == 200 and "mget" in anonymous and not any(word in anonymous for word in ("public", "127.0", "worker"))
+    assert status == 200 and "mget" in anonymous
+    assert not any(word in anonymous for word in ("public", "127.0", "worker"))
     assert get(node.metrics_port, "/page/top")[0] == 401
     assert page(b"app:pass")[0] == page(b"viewer:wrong")[0] == page(b"default:")[0] == 403
     assert {as_dict(entry)["username"] for entry in node.command("ACL", "LOG")} == {"viewer", "default"}
@@ -137,7 +138,8 @@ def test_a_session_of_hotkeys_spans_the_members(cluster):
 
 @pytest.mark.parametrize("words, error", [
     ("", "METRICS parameter is required"), ("METRICS 3 CPU NET", "count must be > 0 and <= 2"),
-    ("METRICS 2 CPU", "does not match"), ("METRICS 1 DISK", "no valid metrics"), ("METRICS 2 CPU CPU", "more than once"),
+    ("METRICS 2 CPU", "does not match"), ("METRICS 1 DISK", "no valid metrics"),
+    ("METRICS 2 CPU CPU", "more than once"),
     ("METRICS 1 CPU COUNT 65", "between 1 and 64"), ("METRICS 1 CPU SAMPLE 0", "must be positive"),
     ("METRICS 1 CPU SLOTS 1 5", "non-cluster mode"), ("METRICS 1 CPU OTHER", "syntax error")])
 def test_hotkeys_refuses_what_redis_refuses(client, words, error):

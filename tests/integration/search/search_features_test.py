@@ -52,7 +52,8 @@ def test_options_restrict_the_matches(filled):
     ("BFLOAT16", lambda *x: b"".join(struct.pack("<f", each)[2:] for each in x)),
     ("INT8", lambda *x: struct.pack("2b", *x)), ("UINT8", lambda *x: bytes(each % 256 for each in x))])
 def test_vector_types(client, kind, blob):
-    ok(client.command("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 6, "TYPE", kind, "DIM", 2, "DISTANCE_METRIC", "L2"))
+    ok(client.command("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 6, "TYPE", kind, "DIM", 2, "DISTANCE_METRIC",
+                      "L2"))
     ok(client.command("HSET", "k", "v", blob(-3, 4)))
     knn = ("FT.SEARCH", "i", "*=>[KNN 1 @v $v AS d]", "RETURN", 1, "d", "DIALECT", 2, "PARAMS", 2, "v")
     assert client.command(*knn, blob(0, 0)) == [1, b"k", [b"d", b"64025" if kind == "UINT8" else b"25"]]
@@ -84,7 +85,8 @@ def check_cursors(send, servers):
         assert third.command("FT.CURSOR", "READ", "i", cursor, "COUNT", 5) == [[3, [b"n", b"3"]], 0]
         assert server.command("FT.CURSOR", "READ", "i", cursor) == "Cursor not found"
         cursor = open_cursor(server)
-        assert [each.command("FT.CURSOR", "DEL", "i", cursor) for each in (second, third)] == ["OK", "Cursor does not exist"]
+        assert second.command("FT.CURSOR", "DEL", "i", cursor) == "OK"
+        assert third.command("FT.CURSOR", "DEL", "i", cursor) == "Cursor does not exist"
 
 
 def check_aliases(first, second):
@@ -129,7 +131,8 @@ def test_a_cursor_belongs_to_its_user_and_ends_when_idle(node):
     with node.client() as client:
         assert client.pipeline([("AUTH", "other", ""), ("FT.CURSOR", "READ", "i", cursor)])[1] == "Cursor not found"
         ok(client.command("AUTH", "narrow", ""))
-        for command in (("FT.AGGREGATE", "a", "*"), ("FT.TAGVALS", "a", "g"), ("FT.ALIASDEL", "a"), ("FT.DROPINDEX", "a"),
+        for command in (("FT.AGGREGATE", "a", "*"), ("FT.TAGVALS", "a", "g"), ("FT.ALIASDEL", "a"),
+                        ("FT.DROPINDEX", "a"),
                         ("FT.ALTER", "a", "SCHEMA", "ADD", "x", "TAG"), ("FT.ALIASADD", "b", "i")):
             assert error_of(client.command(*command)).startswith("NOPERM"), command
     with node.client() as client:
@@ -140,14 +143,36 @@ def test_a_cursor_belongs_to_its_user_and_ends_when_idle(node):
         assert "1024 cursors" in error_of(client.command(*opening))
 
 
-def test_bad_pipelines_get_errors(filled):
-    ok(filled.command("CONFIG", "SET", "maxmemory-clients", "4mb"))
+def test_pipelines_as_libraries_write_them(filled):
+    def rows(*words):
+        return ok(filled.command("FT.AGGREGATE", "i", *words))[1:]
+    assert rows("red", "SCORER", "TFIDF", "TIMEOUT", "500.0", "LOAD", 1, "@n", "LIMIT", 1, 1) == [[b"n", b"2"]]
+    assert "TFIDF" in error_of(filled.command("FT.AGGREGATE", "i", "red", "SCORER", "TFIDF", "ADDSCORES"))
+    assert "parentheses" in error_of(filled.command("FT.SEARCH", "i", "@t:red|@u:hat"))
+    assert error_of(filled.command("FT.ALTER", "i", "SCHEMA", "ADD", "INDEXMISSING", "x", "TAG"))
+    ok(filled.command("FT.ALTER", "i", "SCHEMA", "ADD", "g", "AS", "s", "TEXT", "SORTABLE"))
+    assert rows("@n:[1 1]", "SORTBY", 1, "@s", "LOAD", 1, "@s") == [[b"s", b"Sport,sale"]]
+
+
+def test_slop_takes_a_large_segment_in_parts(node):
+    ok(node.command(*CREATE))
+    with node.client() as client:
+        client.pipeline([("HSET", f"d:{i}", "t", "aa " * 3000 + ("bb" if i % 3 else "cc bb")) for i in range(600)])
+    assert node.command("FT.SEARCH", "i", "(%s) bb" % "|".join(["aa*"] * 60), "SLOP", 0, "LIMIT", 0, 0, "DIALECT", 2,
+                        "TIMEOUT", 50_000) == [400]
+
+
+def test_bad_pipelines_get_errors(start_node):
+    node = start_node({"maxmemory-clients": "4mb"})
+    fill(node.command)
+    ok(node.command("HSET", "d:4", "g", "x" * 100_000))
+    wide = ["LOAD", 1500, *(word for n in range(500) for word in ("@g", "AS", n)), "GROUPBY", 0]
     doubling = ["LOAD", 1, "@t", *["APPLY", "format('%s%s', @t, @t)", "AS", "t"] * 60]
-    for steps in (["APPLY", "(" * 100_000, "AS", "x"], ["APPLY", "1" + "+1" * 100_000, "AS", "x"], ["APPLY", "@t", "AS", "x"],
+    for steps in (["APPLY", "(" * 100_000, "AS", "x"], ["APPLY", "1" + "+1" * 100_000, "AS", "x"],
+                  ["APPLY", "@t", "AS", "x"],
                   ["GROUPBY", 1, "@unknown"], ["GROUPBY", 0, "REDUCE", "QUANTILE", 2, "@n", 7], ["FILTER", "1"] * 300,
-                  ["LOAD", 10**9], ["REDUCE", "COUNT", 0], doubling):
-        assert error_of(filled.command("FT.AGGREGATE", "i", "*", *steps)), steps[:4]
-    ok(filled.command("CONFIG", "SET", "maxmemory-clients", 0))
+                  ["LOAD", 10**9], ["REDUCE", "COUNT", 0], doubling, wide):
+        assert error_of(node.command("FT.AGGREGATE", "i", "*", *steps)), steps[:4]
 
 
 @pytest.mark.parametrize("field", ["n", "unindexed"])
@@ -166,7 +191,8 @@ def test_transfers_never_change_a_sum(node, chance, field):
     thread.start()
     try:
         for _ in range(30):
-            assert node.command("FT.AGGREGATE", "i", "*", "LOAD", 1, field, "GROUPBY", 0, "REDUCE", "SUM", 1, f"@{field}",
+            assert node.command("FT.AGGREGATE", "i", "*", "LOAD", 1, field, "GROUPBY", 0, "REDUCE", "SUM", 1,
+                                f"@{field}",
                                 "AS", "sum", "TIMEOUT", 50_000) == [1, [b"sum", b"%d" % (10 * count)]]
     finally:
         done.set()

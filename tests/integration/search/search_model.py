@@ -1,4 +1,4 @@
-"""A brute-force model of FT.SEARCH and FT.AGGREGATE: random documents, random queries, and the replies that they must get.
+"""A brute-force model of FT.SEARCH and FT.AGGREGATE: random documents and queries, and the right replies.
 
 The model has no index. A query is a text for the server together with a Python predicate, which is applied to every
 document. The vocabulary is small and its stems are listed, so the model needs no text analysis either.
@@ -324,7 +324,8 @@ class Aggregation(Query):
         groups = collections.defaultdict(list)
         for document in kept.values():
             groups[document["code"]].append(2 * document["n"])
-        return sorted(({"code": code, "count": len(each), "sum": sum(each), "max": max(each), "distinct": len(set(each))}
+        return sorted(({"code": code, "count": len(each), "sum": sum(each), "max": max(each),
+                        "distinct": len(set(each))}
                        for code, each in groups.items()), key=lambda row: (-row["sum"], row["code"]))
 
     def judge(self, reply, data):

@@ -54,6 +54,7 @@ TEST(CommandTable, ReadsAndWritesNameKeysOrLockAllStripes) {
     if (command.spec->handler == nullptr || !command.Is(kWrite | kReadOnly)) continue;
     if (command.full_name == "lolwut") continue;  // Flagged as in Redis, but reads nothing.
     if (command.full_name.starts_with("_check")) continue;  // No stripe guards the checksum.
+    if (command.full_name == "_backup") continue;           // No command depends on its record.
     if (command.full_name == "_skip-poison") continue;      // Its handler does nothing.
     EXPECT_TRUE(command.spec->keys.first > 0 || command.Is(kAllStripes) || command.spec->find_keys)
         << command.full_name;
@@ -73,7 +74,8 @@ TEST(CommandTable, CommandsThatMayWaitAreRefusedInsideMulti) {
       "lastsave",  "lolwut",      "ping",         "quit",         "raft.status", "readonly",
       "readwrite", "reset",       "role",         "select",       "time",        "wait",
       "subscribe", "unsubscribe", "psubscribe",   "punsubscribe", "ssubscribe",  "sunsubscribe",
-      "publish",   "spublish",    "monitor",      "raft.trace",   "waitaof",     "shard|status"};
+      "publish",   "spublish",    "monitor",      "raft.trace",   "waitaof",     "shard|status",
+      "raft.top"};
   for (const Command& command : CommandTable::Get().commands()) {
     const auto check = [&](const Command& c) {
       if (c.Is(kWrite | kReadOnly | kLogged | kNoMulti | kTransaction) ||
