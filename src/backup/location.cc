@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cstdlib>
-#include <filesystem>
 #include <set>
 #include <utility>
 
@@ -115,10 +114,7 @@ class BucketFiles final : public storage::Files {
 bool InBucket(std::string_view location) { return location.starts_with(s3::kScheme); }
 
 std::string AbsoluteLocation(const std::string& location) {
-  std::error_code ignored;
-  std::string absolute =
-      InBucket(location) ? location
-                         : std::filesystem::absolute(location, ignored).lexically_normal().string();
+  std::string absolute = InBucket(location) ? location : storage::AbsolutePath(location);
   while (absolute.size() > 1 && absolute.ends_with('/')) absolute.pop_back();
   return absolute;
 }

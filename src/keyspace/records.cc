@@ -12,7 +12,15 @@ Records::Text Records::Find(std::string_view name) const {
 
 void Records::ForEach(std::string_view prefix,
                       FunctionRef<void(std::string_view, const Text&)> visit) const {
-  for (const auto& [name, text] : Freeze(prefix)) visit(name, text);
+  // Visitors keep the names, so these must be the map's own.
+  std::vector<std::pair<std::string_view, Text>> found;
+  {
+    MutexLock lock(mu_);
+    for (auto it = records_.lower_bound(prefix);
+         it != records_.end() && it->first.starts_with(prefix); ++it)
+      found.emplace_back(it->first, it->second);
+  }
+  for (const auto& [name, text] : found) visit(name, text);
 }
 
 void Records::Set(std::string_view name, std::string text) {
@@ -37,10 +45,8 @@ bool Records::Remove(std::string_view name) {
 
 Records::Frozen Records::Freeze(std::string_view prefix) const {
   Frozen frozen;
-  MutexLock lock(mu_);
-  for (auto it = records_.lower_bound(prefix);
-       it != records_.end() && it->first.starts_with(prefix); ++it)
-    frozen.emplace_back(*it);
+  ForEach(prefix,
+          [&frozen](std::string_view name, const Text& text) { frozen.emplace_back(name, text); });
   return frozen;
 }
 

@@ -50,7 +50,7 @@ class EventAppender final : private keyspace::EventListener {
     std::optional<std::string> value;
     bool truncated = false;
   };
-  // What a record does to the stream of one rule.
+  // A record's changes to the stream of one rule.
   struct Pending {
     std::deque<Event> events;
     uint64_t trimmed = 0;  // Earlier events, which the stream would not keep.

@@ -98,7 +98,8 @@ class Machines:
             return self.systemctl(machine, *words[1:]) or ""
         assert words[0] in ("curl", "kiwi-ctl", "redis-cli", "sed", "cp", "mv", "df"), f"an unknown command: {command}"
         if words[0] in ("sed", "cp", "mv"):
-            assert all(str(self.root) in path for path in words if path.startswith("/")), words
+            paths_of_command = words[-1:] if words[0] == "sed" else words  # A script of sed may begin with a slash too.
+            assert all(str(self.root) in path for path in paths_of_command if path.startswith("/")), words
         if words[0] == "kiwi-ctl":
             words = ctl_command(*words[1:], node=self.servers[machine])
         elif words[0] == "redis-cli":

@@ -162,8 +162,10 @@ std::string NewTextBuffer() {
   return text;
 }
 
-// Calls `on_path` for each argument that is no option. Returns false if an option lacks its value.
-bool ParseGetArgs(Args args, json::Format* format, FunctionRef<void(std::string_view)> on_path) {
+// Calls `on_path` for each argument that is no option. Returns an error message, or an empty
+// string.
+std::string_view ParseGetArgs(Args args, json::Format* format,
+                              FunctionRef<void(std::string_view)> on_path) {
   static constexpr Keyword<std::string_view json::Format::*> kOptions[] = {
       {"indent", &json::Format::indent},
       {"newline", &json::Format::newline},
@@ -173,12 +175,12 @@ bool ParseGetArgs(Args args, json::Format* format, FunctionRef<void(std::string_
     if (const auto field = parser.Eat(kOptions)) {
       format->** field = parser.Next();
     } else if (parser.Eat("format", 1)) {
-      parser.Require(parser.Eat("string"));  // The other formats expand JSON into RESP3.
+      if (!parser.Eat("string")) return "ERR only FORMAT STRING is supported";
     } else if (!parser.Eat("noescape")) {
       on_path(parser.Next());
     }
   }
-  return parser.ok();
+  return parser.ok() ? "" : "ERR wrong number of arguments for 'json.get' command";
 }
 
 // Several paths give an object with a member for each. They are legacy paths only if all are.
@@ -214,8 +216,9 @@ Status AnswerGet(const JsonRead& read) {
 
 void JsonGet(Context& ctx) {
   json::Format format;
-  if (!ParseGetArgs(ctx.args.subspan(2), &format, [](std::string_view) {}))
-    return ReplyArityError(ctx, "json.get");
+  const std::string_view error =
+      ParseGetArgs(ctx.args.subspan(2), &format, [](std::string_view) {});
+  if (!error.empty()) return ctx.reply.Error(error);
   if (!ReadDocument(ctx, AnswerGet)) ctx.reply.Null();
 }
 

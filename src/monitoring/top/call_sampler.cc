@@ -73,7 +73,7 @@ void CallSampler::OnCall(const request::SessionState& client, const request::Cal
   if (size.elapsed_ns >= kAlwaysSampledNs) ratio = 1;
   if (!DrawSample(ratio)) return;
   cost.Scale(ratio * kRateSeconds);
-  AddToRates(client, call, std::move(cost));
+  AddToRates(client, call, cost);
 }
 
 void CallSampler::Publish() {
@@ -84,7 +84,7 @@ void CallSampler::Publish() {
 // --- the rates ---
 
 void CallSampler::AddToRates(const request::SessionState& client, const request::Call& call,
-                             CallRow cost) {
+                             const CallRow& cost) {
   const std::vector<std::string_view> keys = SampledKeys(call);
   std::string name = client.record->endpoint.address + " user=" + client.user().name;
   if (!client.name().empty()) name.append(" name=").append(client.name());

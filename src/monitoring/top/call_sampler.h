@@ -92,8 +92,8 @@ class CallSampler final : private request::CallObserver {
 
   void OnCall(const request::SessionState& client, const request::Call& call,
               const request::CallSize& size) override;
-  void AddToRates(const request::SessionState& client, const request::Call& call, CallRow cost)
-      KIWI_EXCLUDES(mu_);
+  void AddToRates(const request::SessionState& client, const request::Call& call,
+                  const CallRow& cost) KIWI_EXCLUDES(mu_);
   void AddToSession(const request::Call& call, const CallRow& cost) KIWI_EXCLUDES(mu_);
   // Returns the session's state as of now.
   HotKeys Measure() const KIWI_REQUIRES(mu_);

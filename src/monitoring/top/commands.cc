@@ -187,7 +187,7 @@ constexpr CommandSpec kHotKeysSubcommands[] = {
          {"", "8.6.0", "O(1)", "Discards the results of a stopped session."},
          {.tips = "request_policy:special"}),
     Spec(
-        "start", HotKeysStart, -4, kHotKeysFlags, kNoKeys,
+        "start", HotKeysStart, -2, kHotKeysFlags, kNoKeys,
         {"METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count "
          "slot...]",
          "8.6.0", "O(1)", "Starts to track the keys that take the most processor time or traffic."},

@@ -108,6 +108,7 @@ class Tally {
   // Returns the heaviest rows, heaviest first, with their figures multiplied by `factor`.
   std::vector<Row> Heaviest(size_t count, double factor = 1) const {
     std::vector<const Row*> all;
+    all.reserve(rows_.size());
     for (const auto& [id, row] : rows_) all.push_back(&row);
     KeepLargest(&all, count, weight_);
     std::vector<Row> rows;

@@ -34,7 +34,7 @@ void EncodeShown(const Value& value, bool exact, std::string* out) {
 
 }  // namespace
 
-// What a blocking stage holds.
+// The state of a blocking stage.
 struct Execution::Held {
   // For a GroupStage.
   std::string key;  // The encoded keys of the current row.

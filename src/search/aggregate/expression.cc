@@ -220,7 +220,8 @@ class Calculator {
     KIWI_ASSIGN_OR_RETURN(Value value, Unchecked(expression));
     const size_t bytes = value.memory_bytes();
     if (!stop_.Spend(bytes / 4)) return stop_.status();
-    if ((computed_bytes_ += bytes) <= kComputedBytesMax) return value;
+    computed_bytes_ += bytes;
+    if (computed_bytes_ <= kComputedBytesMax) return value;
     return Refusal("The expressions of one row are limited to {} bytes", kComputedBytesMax);
   }
 

@@ -111,7 +111,8 @@ Result<Value> CountOccurrences(Values args) {
   for (size_t i = 0, matched = 0; i < text.size(); ++i) {
     while (matched > 0 && (matched == part.size() || text[i] != part[matched]))
       matched = border[matched];
-    if (text[i] == part[matched] && ++matched == part.size()) ++count;
+    if (text[i] == part[matched]) ++matched;
+    if (matched == part.size()) ++count;
   }
   return Value(count);
 }

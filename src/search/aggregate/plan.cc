@@ -536,7 +536,7 @@ class PlanParser {
   Syntax syntax_;
   std::deque<WrittenStep> steps_;
   std::string_view vector_;        // The vector of FT.HYBRID, unless a parameter holds it.
-  std::string_view filter_ = "*";  // Of that vector's search.
+  std::string_view filter_ = "*";  // The filter of that vector's search.
   size_t window_ = 20;
 
   Plan plan_;

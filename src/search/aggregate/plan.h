@@ -33,7 +33,7 @@ struct Column {
 
   std::string name;
   Source source = Source::kComputed;
-  size_t position = 0;      // Of the distance, or of the field in the schema.
+  size_t position = 0;      // The number of the distance, or of the field in the schema.
   bool numeric = false;     // A text is converted to a number,
   bool lowercased = false;  // or to lower case.
   bool exact = false;       // The reply has all digits of a number.

@@ -30,7 +30,6 @@ namespace kiwi::search {
 namespace {
 
 constexpr DocId kDropped = UINT32_MAX;
-constexpr size_t kTextSortKeyBytes = 64;       // For TEXT without SORTABLE.
 constexpr size_t kAcceleratedDocsMin = 1'024;  // Smaller segments get no additional bitmaps.
 constexpr size_t kQuantiles = 16;
 
@@ -192,8 +191,7 @@ class FieldBuilder {
   }
 
   void AddSortKey(DocId doc, std::string_view value) {
-    const bool is_cut = field_.type == FieldType::kText && !field_.sortable;
-    scratch_ = is_cut ? value.substr(0, kTextSortKeyBytes) : value;
+    scratch_ = HasCutSortKeys(field_) ? value.substr(0, kTextSortKeyBytes) : value;
     if (field_.sortable && !field_.unnormalized && !field_.case_sensitive) ToLowerCase(&scratch_);
     index_.sort_ranks[doc] = sort_keys_.Intern(scratch_);
   }

@@ -18,6 +18,12 @@
 
 namespace kiwi::search {
 
+// Unless a text is SORTABLE, a segment keeps only this much of it for SORTBY.
+inline constexpr size_t kTextSortKeyBytes = 64;
+inline bool HasCutSortKeys(const Field& field) {
+  return field.type == FieldType::kText && !field.sortable;
+}
+
 class Graphs;
 class Segment;
 

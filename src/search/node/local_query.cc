@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <functional>
 #include <iterator>
 #include <map>
 #include <memory>
@@ -11,6 +12,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <unordered_map>
 #include <unordered_set>
 #include <utility>
@@ -669,9 +671,7 @@ class LocalQuery {
   size_t matches_ = 0;
 };
 
-}  // namespace
-
-Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,
+Result<std::vector<Answer>> RankAtOneMoment(commands::KeyspaceView& access, Index& index,
                                             std::span<const Request> requests,
                                             const QueryOptions& options, StopCheck& stop) {
   std::vector<std::unique_ptr<LocalQuery>> queries;
@@ -681,6 +681,69 @@ Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Inde
   std::vector<Answer> answers;
   for (const auto& query : queries) {
     KIWI_ASSIGN_OR_RETURN(answers.emplace_back(), query->Rank());
+  }
+  return answers;
+}
+
+bool HasCutSortKey(const Request& request, const Hit& hit) {
+  const auto* const text = std::get_if<std::string>(&hit.sort_key);
+  return text != nullptr && text->size() == kTextSortKeyBytes &&
+         HasCutSortKeys(request.schema->fields[*request.sort->field]);
+}
+
+// Widens the page until it includes all hits whose cut keys tie with its last one, and sorts them
+// by the texts in their documents.
+Result<Answer> RankByWholeTexts(commands::KeyspaceView& access, Index& index,
+                                const Request& request, const QueryOptions& options,
+                                StopCheck& stop) {
+  Request wide[] = {request, {}};
+  std::tie(wide[1].schema, wide[1].query, wide[1].sort) =
+      std::tie(request.schema, request.query, request.sort);
+  const std::string& field = request.schema->fields[*request.sort->field].name;
+  wide[1].returned = {*ResolveReturned(request.schema, field, field)};
+  QueryOptions unpaged = options;
+  unpaged.for_merging = true;
+  const size_t depth = request.depth();
+  for (size_t limit = 2 * depth;; limit *= 4) {
+    for (Request& each : wide) std::tie(each.offset, each.limit) = std::pair(0, limit);
+    KIWI_ASSIGN_OR_RETURN(std::vector<Answer> both,
+                          RankAtOneMoment(access, index, wide, unpaged, stop));
+    Answer& answer = both[0];
+    std::vector<Hit>& hits = answer.hits;
+    if (hits.size() == limit && HasCutSortKey(request, hits.back()) &&
+        hits.back().sort_key == hits[depth - 1].sort_key)
+      continue;
+    std::unordered_map<std::string_view, std::string*> texts;
+    for (const Hit& hit : both[1].hits) {
+      if (Content& content = both[1].contents[hit.origin]; !content.empty())
+        texts[hit.key] = &content[0].second;
+    }
+    for (Hit& hit : hits) {
+      const auto text = texts.find(hit.key);
+      if (HasCutSortKey(request, hit) && text != texts.end() &&
+          text->second->starts_with(std::get<std::string>(hit.sort_key)))
+        hit.sort_key = std::move(*text->second);
+    }
+    KeepBest(request, depth, &hits);
+    if (options.for_merging) return std::move(answer);
+    Page page = MakePage(request, std::move(hits), answer.total);
+    answer.total = page.total;
+    answer.hits = std::move(page.hits);
+    return std::move(answer);
+  }
+}
+
+}  // namespace
+
+Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,
+                                            std::span<const Request> requests,
+                                            const QueryOptions& options, StopCheck& stop) {
+  KIWI_ASSIGN_OR_RETURN(std::vector<Answer> answers,
+                        RankAtOneMoment(access, index, requests, options, stop));
+  // Only FT.SEARCH sorts by a text, and it has one request.
+  if (std::ranges::any_of(answers[0].hits,
+                          std::bind_front(HasCutSortKey, std::cref(requests[0])))) {
+    KIWI_ASSIGN_OR_RETURN(answers[0], RankByWholeTexts(access, index, requests[0], options, stop));
   }
   return answers;
 }

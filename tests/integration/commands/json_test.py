@@ -136,7 +136,7 @@ def test_bad_input_changes_nothing(start_node):
         ("not a number", "JSON.NUMMULTBY", "k", "$.numbers[*]", 10),
         ("at the root", "JSON.MSET", "k", "$", 1, "none", "$.a", 1),
         ("parent does not exist", "JSON.MSET", "wide", "$", 1, "k", "$.x.y", 1),
-        ("syntax", "JSON.GET", "k", "FORMAT", "EXPAND"),
+        ("FORMAT", "JSON.GET", "k", "FORMAT", "EXPAND"),
         ("regular expressions", "JSON.DEL", "k", "$[?(@ =~ 'a')]"),
         ("64 levels", "JSON.DEL", "k", "$" + "[?@" * 65 + "]" * 65),
         ("64 levels", "JSON.GET", "k", "$[?" + "(" * 100_000), (OVER_BUDGET, "JSON.GET", "k", explosion),

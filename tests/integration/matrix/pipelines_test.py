@@ -48,10 +48,12 @@ NOTIFIED = {
 # Each exception has a reason, the contexts in which it holds, and the commands.
 EXCEPTIONS = [
     ("A read of the whole keyspace or of an index would delay the applier, so it waits for the writes before it.",
-     ["plain"], "clusterscan ft._list ft.info ft.search keys randomkey scan"),
+     ["plain"], "clusterscan keys randomkey scan ft._list ft.aggregate ft.config ft.cursor ft.explain ft.hybrid "
+                "ft.info ft.search ft.tagvals"),
     ("A scan of the keyspace is slow work, so a transaction that contains one does not share its pass.",
      ["multi"], "keys scan"),
-    ("These commands run detached on a worker, and propose their own writes.", ["plain"], "ft.create ft.dropindex"),
+    ("These commands run detached on a worker, and propose their own writes.", ["plain"],
+     "ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex"),
 ]
 
 

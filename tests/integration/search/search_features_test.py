@@ -69,6 +69,17 @@ def check_hybrid(server):
     assert ranking("COMBINE", "LINEAR", 4, "ALPHA", 0, "BETA", 1) == [(b"d:1", 1 / 2), (b"d:2", 1 / 5)]
 
 
+def check_sorting_by_long_texts(send):
+    ok(send("FT.CREATE", "long", "PREFIX", 1, "long:", "SCHEMA", "t", "TEXT"))
+    texts = {b"long:%d" % n: "%s%02d" % ("ab"[n % 2] * 70, n * 37 % 60) for n in range(60)}
+    for key, text in texts.items():
+        ok(send("HSET", key, "t", text))
+    keys = sorted(texts, key=texts.get)
+    assert send("FT.SEARCH", "long", "*", "NOCONTENT", "SORTBY", "t", "LIMIT", 0, 2) == [60, *keys[:2]]
+    assert send("FT.SEARCH", "long", "*", "SORTBY", "t", "DESC", "LIMIT", 31, 1) == [
+        60, keys[28], [b"t", texts[keys[28]].encode()]]
+
+
 def open_cursor(server):
     (_, first), cursor = ok(server.command("FT.AGGREGATE", "i", "*", "SORTBY", 1, "@n", "WITHCURSOR", "COUNT", 1))
     assert first == [b"n", b"1"]
@@ -108,6 +119,7 @@ def test_three_nodes_act_as_one(start_cluster):
     check_hybrid(second)
     check_cursors(first.command, cluster.servers)
     check_aliases(first, second)
+    check_sorting_by_long_texts(first.command)
     cursor = open_cursor(first)
     first.kill()
     assert leader.command("FT.CURSOR", "READ", "i", cursor) == "Cursor not found"
@@ -119,6 +131,7 @@ def test_shards_act_as_one(start_shards):
     check_hybrid(shards.servers[-1])
     check_cursors(shards.command, shards.servers)
     check_aliases(shards.servers[1], shards.servers[-1])
+    check_sorting_by_long_texts(shards.command)
     assert sorted(shards.servers[-1].command("FT.TAGVALS", "i", "g")) == [b"fashion", b"sale", b"sport"]
 
 

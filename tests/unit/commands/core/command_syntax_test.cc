@@ -26,8 +26,9 @@ int FewestWords(const ArgumentDoc& argument) {
 void ExpectSyntaxFitsArity(const Command& command) {
   // CLIENT KILL needs at least one filter, but each filter is optional in the syntax.
   if (command.Is(kInternal) || command.full_name == "client|kill") return;
-  // This command has Valkey's arity, which leaves it to the handler to reject shorter calls.
-  if (command.full_name == "cluster|migrateslots") return;
+  // These commands have their originals' arity, which leaves it to the handler to reject shorter
+  // calls.
+  if (command.full_name == "cluster|migrateslots" || command.full_name == "hotkeys|start") return;
   int words = command.parent == nullptr ? 1 : 2;
   for (const ArgumentDoc& argument : ParseSyntax(command.spec->syntax))
     words += FewestWords(argument);

@@ -69,8 +69,9 @@ TEST_F(KeyEventsTest, HandlersReportEventsThatDependOnArguments) {
 // A new command that writes keys must declare its events, or be listed here.
 TEST_F(KeyEventsTest, EveryWriteDeclaresItsEvents) {
   const std::vector<std::string_view> without = {
-      "flushall", "flushdb",    "swapdb",  "xack",      "pfdebug",
-      "debug",    "pfselftest", "migrate", "ft.create", "ft.dropindex", "ft.alter", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate"};
+      "flushall", "flushdb",     "swapdb",      "xack",          "pfdebug",
+      "debug",    "pfselftest",  "migrate",     "ft.create",     "ft.dropindex",
+      "ft.alter", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate"};
   for (const Command& command : CommandTable::Get().commands()) {
     if (!command.Is(kWrite) || command.Is(kInternal | kScript)) continue;
     if (command.spec->handler == nullptr || std::ranges::count(without, command.full_name))
