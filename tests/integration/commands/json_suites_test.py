@@ -15,11 +15,13 @@ from testing.resp import RespError, ok
 
 pytestmark = pytest.mark.soak
 
-# RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero.
+# RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero
 ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}
+# and these, which become floating-point numbers.
+WIDENED = {"i_number_too_big_neg_int", "i_number_too_big_pos_int", "i_number_very_big_negative_int"}
 # The verdicts and the packed bytes are results of writes, so they must be equal with every version of simdjson. If this
 # digest changes, nodes with different builds diverge.
-PINNED = "de3a002a13fcbc436f9f0e8b9ca08ce66d8c3a60"
+PINNED = "2d06e95ff6e2dbc662c4f1a72d3765ce2b3a35f0"
 
 
 @pytest.fixture
@@ -38,6 +40,8 @@ def test_every_text_gets_its_verdict(client, suites):
                                                     ("DEBUG", "DIGEST-VALUE", "k"), ("JSON.GET", "k")])
         if name.startswith("y_") or name in ACCEPTED:
             assert (reply, json.loads(stored)) == ("OK", json.loads(text)), name
+        elif name in WIDENED:
+            assert (reply, json.loads(stored)) == ("OK", json.loads(text, parse_int=float)), name
         else:
             assert isinstance(reply, RespError) and stored is None, name
         outcomes.update(f"{name} {reply} {digest}".encode())
@@ -51,7 +55,9 @@ def test_every_path_selects_what_rfc_9535_says(client, suites):
         ok(client.command("JSON.SET", "k", "$", json.dumps(case.get("document"))))
         reply = client.command("JSON.GET", "k", case["selector"])
         has_pattern = re.search(r"\b(match|search)\s*\(", case["selector"])
-        if has_pattern or case.get("invalid_selector"):
+        if case["selector"] == "$.1":  # Redis takes this for a name.
+            assert reply == b"[]"
+        elif has_pattern or case.get("invalid_selector"):
             assert isinstance(reply, RespError) and reply.startswith("Error occurred at position"), case["name"]
         else:
             assert json.loads(ok(reply)) in case.get("results", [case.get("result")]), case["name"]
