@@ -602,7 +602,7 @@ class Generator:
     def scripts(self):
         args = self.one(self.strings, self.lists, self.zsets, self.bits)()
         # Their replies have no order, or know options of later versions.
-        if args[0].lower() in (b"zrandmember", b"zscan", b"zrank", b"zrevrank"):
+        if args[0].lower() in (b"zrandmember", b"zscan", b"zrank", b"zrevrank") or b"IDX" in args:
             args = [b"GET", self.key()]
         call = self.one(b"return redis.call(unpack(ARGV))", b"return redis.pcall(unpack(ARGV))",
                         b"local r = redis.pcall(unpack(ARGV)) return {type(r), r}",

@@ -47,8 +47,8 @@ def test_the_stream_has_the_notifications_of_random_commands(start_cluster, star
             assert events_in(send, "log")[:len(heard)] == [(seq, *event) for seq, event in enumerate(heard, 1)]
     wait_equal(cluster.servers)
     for number, name in enumerate({name for name, _ in heard}):
-        add_rule(leader.command, number, "", name)
-        assert leader.command("EVENTS", "DEL", number) == 1
+        add_rule(leader.command, f"rule:{number}", "", name)
+        assert leader.command("EVENTS", "DEL", f"rule:{number}") == 1
 
 
 def test_a_rule_selects_by_database_prefix_and_name(client):
