@@ -183,12 +183,10 @@ Step Batch::LeaveToApplier(Request& request, RequestState state) {
 }
 
 Step Batch::LogWrite(Request& request) {
-  if (next_blocks()) {
+  if (next_blocks() && wait.waited()) wait.logged.id = session_.id();
+  if (next_blocks() && wait.deadline_ns != 0) {
     const int64_t left_ms = (wait.deadline_ns - SystemClock().MonotonicNs()) / kNsPerMs;
-    wait.logged = {.id = session_.id(),
-                   .timeout_ms = wait.deadline_ns == 0
-                                     ? 0
-                                     : static_cast<uint64_t>(std::max<int64_t>(1, left_ms))};
+    wait.logged.timeout_ms = static_cast<uint64_t>(std::max<int64_t>(1, left_ms));
   }
   AppendWrite(request);
   pass.slow |= !IsFast(*request.command, ArgsOf(request));

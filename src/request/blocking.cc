@@ -453,7 +453,7 @@ void BlockedClients::OnPop(const BlockingCall& call, const raft::Waiter& waiter,
   size_t turn_bytes = 0;
   for (const std::string_view key : keys)
     turn_bytes += sizeof(BlockedQueue) + key.size() + name.size();
-  const bool gets_turn = found_nothing && turn_bytes <= kTurnBytesMax;
+  const bool gets_turn = found_nothing && waiter.id != 0 && turn_bytes <= kTurnBytesMax;
   for (const std::string_view key : keys) {
     BlockedQueue* const queue = gets_turn ? &QueueOf(call.db.index(), key, blocking, name)
                                           : FindQueue(call.db.index(), key, blocking, name);
@@ -568,6 +568,14 @@ bool HasResult(const BlockingCall& call, bool waited) {
   });
 }
 
+bool HasElements(const BlockingCall& call) {
+  const commands::Blocking& blocking = *call.command.spec->blocking;
+  const std::string name = QueueName(blocking, call.args);
+  return std::ranges::any_of(AwaitedKeys(call.command, call.args), [&](std::string_view key) {
+    return ServableOf(blocking, call.db.FindNoTouch(key), name) != 0;
+  });
+}
+
 // Returns why the wait has ended, or kNone. Also checks directly for a disconnect or a timeout.
 // That is needed because BlockedClients stops watching a client once it wakes it, and the client's
 // pop may then be lost in a leader change.
@@ -675,6 +683,9 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const int64_t recheck_ns = DeadlineNs(blocking.recheck_ms ? blocking.recheck_ms(args, db) : 0);
   const bool rechecks = recheck_ns != 0 && (wait.deadline_ns == 0 || recheck_ns < wait.deadline_ns);
   wait.alarm_ns = rechecks ? recheck_ns : wait.deadline_ns;
+  // An XREADGROUP that enters the log only to update its consumer races for nothing. It stays
+  // anonymous there, or it would get a turn and overtake the clients that wait already.
+  if (ready && HasElements(call)) wait.logged.id = session.id();
   if (ready) return std::nullopt;
 
   // Resolve arguments such as XREAD's "$" now, so that later writes do not change their meaning.

@@ -40,6 +40,14 @@ def test_blocked_clients_are_served_in_order(node, client):
         assert client.command("EXISTS", "q") == 0
 
 
+def test_a_new_consumer_does_not_overtake_a_waiting_one(node, client):
+    client.pipeline([("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"), ("XGROUP", "CREATECONSUMER", "s", "g", "old")])
+    workers = [waiting(node, "XREADGROUP", "GROUP", "g", name, "BLOCK", 0, "COUNT", 1, "STREAMS", "s", ">")
+               for name in ("old", "new")]
+    client.pipeline([("XADD", "s", "1-1", "job", 1), ("XADD", "s", "1-2", "job", 2)])
+    assert [worker.read()[0][1][0][0] for worker in workers] == [b"1-1", b"1-2"]
+
+
 def test_leftover_elements_go_to_the_next_blocked_client(node, client):
     """The next client gets the elements that a woken one leaves. A client that gets none still times out."""
     first, second = waiting(node, "BLPOP", "k1", "k2", 0), waiting(node, "BLPOP", "k2", 0)

@@ -144,7 +144,10 @@ class Model:
                    lambda: sum(not self.redis.waiters[i].has_reply() for i in self.waiting) == left)
         for number in [number for number in self.waiting if self.redis.waiters[number].has_reply()]:
             args = self.waiting.pop(number)
-            self.check(args, *(comparable(args, side.waiters[number].read()) for side in self.sides))
+            theirs = comparable(args, self.redis.waiters[number].read())
+            wait_until(f"Kiwi answers {args} with {theirs} after {self.history[-8:]}",
+                       self.kiwi.waiters[number].has_reply, pause=0.001)
+            self.check(args, comparable(args, self.kiwi.waiters[number].read()), theirs)
         self.check("the number of blocked clients", self.kiwi.blocked(), left)
 
     def compare_events(self):
