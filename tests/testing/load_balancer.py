@@ -6,9 +6,9 @@ import socket
 import subprocess
 import tempfile
 
-from testing import paths
+from testing import certificates, paths
 from testing.ports import free_port
-from testing.resp import ok
+from testing.resp import TIMEOUT_SECONDS, Client, ok
 from testing.server import Supervisor
 from testing.wait import wait_until
 
@@ -33,6 +33,7 @@ class LoadBalancer:
 
     def __init__(self, servers, algorithm=None, closes_sessions=True, prefers_first=False, names_clients=False):
         self.servers, self.port, self._status_port = servers, free_port(), free_port()
+        self.tls = servers[0].tls
         text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
         text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
         text = re.sub(r"bind \S+", f"bind 127.0.0.1:{self.port}", text)
@@ -67,6 +68,9 @@ class LoadBalancer:
     def __exit__(self, *unused):
         self._process.kill()
         self._process.wait()
+
+    def client(self, timeout=TIMEOUT_SECONDS):
+        return Client(self.port, timeout=timeout, tls=certificates.client_context() if self.tls else None)
 
     def wait_all_up(self):
         """Waits until every server has passed its latest health check, and gets connections."""

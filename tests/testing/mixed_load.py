@@ -6,6 +6,7 @@ since an application would have sent them to the same node. The client then move
 The data stay within a fixed size.
 """
 import collections
+import contextlib
 import random
 import threading
 import time
@@ -147,7 +148,7 @@ class _Client(threading.Thread):
 
 
 class MixedLoad:
-    """Runs the clients during a `with` block, on the nodes `servers`. The end of the block checks the data."""
+    """Runs the clients during a `with` block, on nodes or a load balancer. The block's end checks the data."""
 
     def __init__(self, servers, seed, clients=3, requests_per_second=300):
         self.servers = servers
@@ -156,7 +157,10 @@ class MixedLoad:
         self._clients = [_Client(self, number, seed) for number in range(clients)]
 
     def __enter__(self):
-        wait_until("the cluster serves", lambda: self.servers[0].ask("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"load")
+        def load_library():
+            with contextlib.suppress(OSError), self.servers[0].client() as connection:
+                return connection.command("FUNCTION", "LOAD", "REPLACE", LIBRARY) == b"load"
+        wait_until("the cluster serves", load_library)
         for client in self._clients:
             client.start()
         return self
@@ -170,11 +174,6 @@ class MixedLoad:
             with self.servers[0].client() as connection:
                 for client in self._clients:
                     client.check(connection)
-
-    def spread(self):
-        """Distributes the clients over all nodes again, as a load balancer does for their next connections."""
-        for client in self._clients:
-            client.node = client.number
 
     def await_progress(self):
         """Waits until each client has had some more writes acknowledged."""
