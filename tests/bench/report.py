@@ -11,6 +11,11 @@ from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, MAT
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
                 "private_bytes": "private memory"}
+ORDINARY = """\
+Each connection sends one request at a time, with values of 64 bytes. Kiwi's connections are spread evenly over its
+three nodes, as behind one address, so two thirds use a follower. The peer's all go to a primary with two replicas.
+Kiwi always waits for a quorum. Without `WAIT 1`, the peer waits for no replica, and can lose writes at a failover.
+"""
 METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets in advance.
   The servers take turns, in an order that changes. Each turn starts a new server with an empty data directory.
@@ -156,10 +161,10 @@ def titled_phases():
     return [(workload, phase) for workload in WORKLOADS for phase in workload.phases if phase.title]
 
 
-def table(run):
+def table(run, phases):
     out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | processor, µs | p99, ms | p99.9, ms "
            "| longest wait, ms | targets |", "|---|---|---:|---:|---:|---:|---:|---:|---|"]
-    for workload, phase in titled_phases():
+    for workload, phase in phases:
         if phase.title in run["rows"]:
             cells = row_cells(run, workload, phase)
         else:
@@ -173,6 +178,7 @@ def conditions(run):
     peers = "; ".join(f"{side['name']} {side['version']}, {side['origin']}" for side in run["sides"][1:])
     out = [f"- Machine: {run['machine']}. Nothing was measured on more cores than these.",
            f"- Date: {run['date']}. The load average before the run was {run['load']:.1f}.",
+           f"- Kiwi: version {run['sides'][0]['version']}, from `{run['build']}`.",
            f"- Peers: {peers}. Targets refer to {run['sides'][1]['name']}."]
     out += [f"- {name.capitalize()} was not available." for name in run["absent"]]
     if run["scale"] != 1:
@@ -206,10 +212,11 @@ def write(folder, run):
     page = ["# Performance", "",
             "`make bench` generates this page from one run. [More measurements](performance-details.md) cover etcd,",
             "failover, priorities and thread pools.", "", *conditions(run), "",
-            "## Results", "",
             "Figures are medians of the rounds, with their range in parentheses. The longest wait is the worst of all",
             "rounds. A ratio is Kiwi's throughput divided by the peer's. Losses and missed targets are bold.", "",
-            *table(run), "",
+            "## Three nodes under ordinary load", "", ORDINARY,
+            *table(run, [row for row in titled_phases() if row[1].spread]), "",
+            "## Other workloads", "", *table(run, [row for row in titled_phases() if not row[1].spread]), "",
             "## Over time", "", "Each line is one round, with a point for each second.", "",
             *(f"![{title}](performance/{name})\n" for name, (title, _) in pictures.items()),
             "## Method", "", METHOD]

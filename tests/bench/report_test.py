@@ -15,8 +15,8 @@ def turn(rate, max_ms):
 
 def generate(folder, rows, **changes):
     sides = [{"name": name, "version": "9.1.0", "origin": "from conda-forge"} for name in ("Kiwi", "Valkey")]
-    report.write(folder, {"date": "2026-01-01", "machine": "", "load": 0, "sides": sides, "absent": [], "scale": 1,
-                          "data_scale": 1, "kiwi_options": {}, "rows": rows, "failures": {}} | changes)
+    report.write(folder, {"date": "2026-01-01", "build": "", "machine": "", "load": 0, "sides": sides, "absent": [],
+                          "scale": 1, "data_scale": 1, "kiwi_options": {}, "rows": rows, "failures": {}} | changes)
     return (folder / "performance.md").read_text()
 
 

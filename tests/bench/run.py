@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 65 minutes with one peer, and 15 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 75 minutes with one peer, and 15 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -263,7 +263,8 @@ class Bench:
         else:
             events = Rewrites(servers if phase.load else [], phase.seconds)
         wait_replicas = workload.nodes // 2 if phase.waits and not side.is_kiwi else 0
-        totals = self.drive(workload, phase, servers[:1], events.step, wait_replicas)
+        targets = servers if phase.spread and side.is_kiwi else servers[:1]
+        totals = self.drive(workload, phase, targets, events.step, wait_replicas)
         spent = sum(server.processor_seconds() for server in servers) - before
         if phase.joins:
             events.finish()
@@ -346,7 +347,8 @@ def compare_peers(bench, workloads):
     if len(sides) == 1:
         sys.exit(f"found no server for {', '.join(found)}; run deps/peers.sh, or use --peer")
     found |= {workload.peer: find_peer(workload.peer, given) for workload in workloads if workload.peer}
-    run = {"date": time.strftime("%Y-%m-%d"), "machine": report.machine(), "load": os.getloadavg()[0],
+    run = {"date": time.strftime("%Y-%m-%d"), "build": pathlib.Path(args.kiwi_binary).resolve().parents[1].name,
+           "machine": report.machine(), "load": os.getloadavg()[0],
            "sides": [side.describe() for side in (sides[0], *found.values()) if side],
            "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
@@ -361,7 +363,8 @@ def compare_peers(bench, workloads):
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]
         (BUILD / "results.json").write_text(json.dumps(run))
         report.write(args.output, run)
-    print("", *report.table(run), "", f"The page is {args.output / 'performance.md'}.", sep="\n")
+    print("", *report.table(run, report.titled_phases()), "", f"The page is {args.output / 'performance.md'}.",
+          sep="\n")
     return not run["failures"]
 
 

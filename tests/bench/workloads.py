@@ -36,6 +36,7 @@ class Phase:
     match that peer. `wait_ratio` limits its p99 and its longest wait, and `memory_ratio` its peak private memory.
     With several nodes, a peer's client sends WAIT after each pipeline, unless `waits` is false. With `joins`, a further
     node joins after a third of the time.
+    With `spread`, the connections go to all nodes of Kiwi, as behind one address, but still to a peer's primary.
     With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     `share_of` names another phase, of whose throughput Kiwi must reach SHARE_OF_STRINGS.
@@ -57,6 +58,7 @@ class Phase:
     memory_ratio: float = 0
     waits: bool = True
     joins: bool = False
+    spread: bool = False
     load: float = 0
     rate: int = 0
     share_of: str = ""
@@ -126,6 +128,18 @@ def replicated(suffix, pipeline, **target):
     return Phase(f"Cache: SET 64 B, three nodes, {suffix}", SET, 1_000_000, pipeline=pipeline, seconds=8, **target)
 
 
+def ordinary(mode):
+    """Returns the workload of three nodes whose clients send one request at a time, to any node."""
+    def phase(title, commands, connections, waits):
+        title = f"{mode.capitalize()}: {title}, {connections} connections, against {'WAIT 1' if waits else 'no WAIT'}"
+        return Phase(title, commands, 100_000, seconds=8, waits=waits, spread=True, connections=connections)
+    phases = [phase(title, commands, connections, waits)
+              for title, commands, waits in (("9 GETs to 1 SET", ("9 GET {key}", *SET), False),
+                                             ("SET", SET, False), ("SET", SET, True))
+              for connections in (3, 48)]
+    return Workload(f"three-{mode}", 3, (fill("", 100_000, 64), *phases), mode, nodes=3)
+
+
 def tail(name, title, rounds, **where):
     phase = Phase(title, SET, 500_000, seconds=15, load=0.5, no_worse=("p99_ms", "p999_ms"))
     return Workload(name, rounds, (fill("", 500_000, 64), phase), **where)
@@ -167,6 +181,8 @@ NO_STALL = {"ratio": 1.2, "no_worse": ("max_ms",)}
 ZIPF = {"distribution": "zipf", "no_worse": ("hit_percent",)}
 
 WORKLOADS = (
+    ordinary("durable"),
+    ordinary("cache"),
     Workload("fill-1gb", 2, (
         fill("Fill 1 GB with 1 KB values, pipeline 16", 1_000_000, **NO_STALL),
         Phase("SET 1,000 hot keys of that 1 GB, pipeline 16", SET, 1000, KB, 16, seconds=50, **NO_STALL))),
