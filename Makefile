@@ -80,6 +80,10 @@ image: ## build the container image with buildah (IMAGE=kiwi BASE=debian:13-slim
 	@buildah build --format docker -f utils/deploy/Containerfile -t $(or $(IMAGE),kiwi) \
 	  $(if $(BASE),--build-arg BASE=$(BASE)) $(ARGS) .
 
+dist: release ## put the package, the image, the chart and their checksums into build-release/dist (TAG=v0.11.0 ARGS="--isolation chroot")
+	@deps/install.sh package image
+	@utils/deploy/dist.sh build-release $(ARGS)
+
 clean: ## remove all build directories
 	@rm -rf build build-*/
 
@@ -125,7 +129,8 @@ docs: ## generate docs/reference, the Kubernetes manifests (NAME=manifests; need
 
 BUILD_BENCH = deps/install.sh bench && $(CONFIGURE) default -DKIWI_BENCHMARKS=ON && $(NINJA) build
 BENCH = $(PYTHON) tests/bench
-bench.peers = deps/peers.sh kvrocks && $(BUILD_BENCH) workload_load && $(BENCH)/run.py --kiwi-binary $(SERVER)
+bench.peers = deps/peers.sh kvrocks && $(MAKE) release && $(BUILD_BENCH) workload_load && \
+  $(BENCH)/run.py --kiwi-binary build-release/src/kiwi-server
 bench.cluster = deps/install.sh bench-extra && $(BUILD_BENCH) cluster_load && \
   $(BENCH)/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load
 bench.replication = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/replication.py

@@ -1,5 +1,6 @@
-"""The release build optimises every source."""
+"""The release build optimises every source, and the parts of a release agree on its version."""
 import json
+import re
 import subprocess
 
 from check_layers import ROOT
@@ -13,3 +14,14 @@ def test_every_source_is_compiled_at_o2_with_link_time_optimisation(tmp_path):
         flags = unit["command"].split()
         assert [flag for flag in flags if flag.startswith("-O")] == ["-O2"], unit["file"]
         assert any(flag.startswith("-flto") for flag in flags), unit["file"]
+
+
+def test_the_chart_and_the_changelog_have_the_version_of_the_programs():
+    version = re.search(r"project\(kiwi VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
+    assert f'version: {version}\nappVersion: "{version}"' in (ROOT / "utils/deploy/helm/kiwi/Chart.yaml").read_text()
+    assert re.search(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.M)[1] == version
+
+
+def test_each_release_has_golden_files():
+    released = re.findall(r"^## (\S+)$", (ROOT / "CHANGELOG.md").read_text(), re.M)
+    assert {folder.name for folder in (ROOT / "tests/golden").iterdir()} == {*released[:released.index("0.10.0") + 1]}

@@ -71,6 +71,23 @@ def cli(podman, port, *words):
     return podman.beside(paths.reference("redis-cli"), "--no-auth-warning", "-p", port, *words, check=False)
 
 
+def test_a_release_has_a_package_an_image_and_a_chart(podman, tmp_path):
+    version, dist = run(paths.kiwi_server(), "--version").split()[1], tmp_path / "dist"
+    for entry in paths.build_dir.iterdir():  # A real release in that folder must stay.
+        if not entry.name.startswith(("dist", "package")):
+            (tmp_path / entry.name).symlink_to(entry)
+    script = [paths.ROOT / "utils/deploy/dist.sh", tmp_path, "--pull-never"]
+    assert "the tag is v0.1.0" in run(*script, env=os.environ | {"TAG": "v0.1.0"}, check=False)
+    run(*script, env=podman.environment | {"BASE": "localhost/base"})
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == len(os.listdir(dist)) - 1 == 3
+    assert run("dpkg-deb", "--field", *dist.glob("*.deb"), "Version") == f"{version}-1"
+    run("tar", "-xf", dist / f"kiwi-{version}.tgz", "-C", tmp_path)
+    run("diff", "--recursive", tmp_path / "kiwi", paths.ROOT / "utils/deploy/helm/kiwi")
+    podman("rmi", f"kiwi:{version}")
+    podman("load", "--input", *dist.glob("kiwi-image_*.tar"))
+    assert version in podman("run", "--rm", f"kiwi:{version}", "kiwi-server", "--version")
+
+
 def test_the_image_has_no_build_tools(podman):
     podman("run", "--rm", "kiwi", "sh", "-ec", "test ! -e /usr/bin/g++; test ! -e /kiwi")
 

@@ -1,12 +1,13 @@
 """The commands that fill the golden files, and the reads that verify them.
 
 A released build writes its data directories, backup and archive once, into tests/golden/<version>/. A later build must
-find the same data in them, or refuse them (golden_test.py). A new version may add commands: each expected.json keeps
+find the same data in them (golden_test.py). A new version may add commands: each expected.json keeps
 what its own version saw.
 """
 import hashlib
 import struct
 
+from testing.command_generator import Generator
 from testing.resp import ok
 
 FAR_FUTURE_MS = 4102444800000  # 2100-01-01: an expiry that no test run will see pass
@@ -15,6 +16,12 @@ QUERIES = (("hashes", "@tags:{All} @cost:[2 4]"), ("hashes", "ismissing(@cost) |
            ("hashes", "*=>[KNN 2 @vector $v]"))
 LIBRARY = "#!lua name=golden\nredis.register_function('length', function(keys) return redis.call('LLEN', keys[1]) end)"
 SCRIPT = "return redis.call('SCARD', KEYS[1])"
+# Runs a command in database 5, and folds its reply into a key of database 0. Of an error, only the code counts.
+FOLD = """redis.call('SELECT', 5)
+          local reply = redis.pcall(unpack(ARGV))
+          if type(reply) == 'table' and reply.err then reply = string.match(reply.err, '%S*') end
+          redis.call('SELECT', 0)
+          redis.call('SET', 'replies', redis.sha1hex(cmsgpack.pack(redis.call('GET', 'replies'), reply)))"""
 
 
 def before_checkpoint():
@@ -68,6 +75,10 @@ def documents_before_checkpoint():
         yield ("HSET", f"item:{i}", "tags", f"All;only {i}", "price", i, "text", "Häuser und Gärten",
                "place", f"{i},50", "vector", struct.pack("<2f", i, 1))
         yield ("JSON.SET", f"json:{i}", "$", f'{{"n":{i},"tags":["all","t{i}"],"o":{{"x":0.5,"s":"é"}}}}')
+    yield ("FT.ALIASADD", "items", "hashes")
+    yield ("FT.ALTER", "hashes", "SCHEMA", "ADD", "colour", "TAG")
+    yield ("HSET", "item:1", "colour", "green")
+    yield ("EVENTS", "ADD", "changes", "PREFIX", "string:", "ON", "*", "MAXLEN", 100, "VALUES")
 
 
 def shared_state():
@@ -124,6 +135,25 @@ def after_checkpoint():
     yield ("PERSIST", "hash:expiring")
 
 
+def random_commands():
+    """Yields commands whose replies all reach one key, so that a replay shows whether any of them has changed."""
+    generator = Generator(0)
+    for _ in range(3000):
+        command = generator.command()
+        if command[0].lower() not in (b"flushall", b"swapdb", b"move", b"copy"):
+            yield ("EVAL", FOLD, 0, *command)
+    yield ("EVAL", FOLD, 0, "FLUSHDB")  # Their keys would expire.
+
+
+def first_commands():
+    return (*before_checkpoint(), *documents_before_checkpoint(), *shared_state())
+
+
+def send(client, commands):
+    for command in commands:
+        ok(client.command(*command))
+
+
 def digest_of(reply):
     return reply.decode() if isinstance(reply, bytes) else str(reply)
 
@@ -157,4 +187,8 @@ def observe(client):
         _, *keys = ok(client.command("FT.SEARCH", index, query, "NOCONTENT", "PARAMS", 2, "v", struct.pack("<2f", 1, 0),
                                      "DIALECT", 2))
         seen[f"FT.SEARCH {index} {query}"] = sorted(key.decode() for key in keys)
+    if rules := ok(client.command("EVENTS", "LIST")):
+        seen["EVENTS LIST"] = str(rules)
+        seen["XLEN changes"] = client.command("XLEN", "changes")
+        seen["FT.SEARCH items"] = str(ok(client.command("FT.SEARCH", "items", "@colour:{green}", "NOCONTENT")))
     return seen

@@ -1,4 +1,7 @@
-"""A backup of version 0.10 restores. Its data directories and archives are refused, and stay as they are."""
+"""The files of every release from 0.11 on still open, and their logs replay to the same data.
+
+Of version 0.10, only the backup restores. Its data directories and archives are refused, and stay as they are.
+"""
 import json
 import shutil
 
@@ -6,11 +9,14 @@ import pytest
 
 import golden_data
 from testing import paths
-from testing.ctl import ctl, refusal
+from testing.ctl import ctl, refusal, succeeded
+from testing.keys import KEY_FILE
 from testing.resp import error_of, ok
 from testing.server import Server
 
-GOLDEN = paths.ROOT / "tests" / "golden" / "0.10.0"
+RELEASES = sorted((paths.ROOT / "tests" / "golden").iterdir())
+UNPUBLISHED = paths.ROOT / "tests" / "golden" / "0.10.0"
+FROZEN = [release for release in RELEASES if release != UNPUBLISHED]
 STEPS = "An older version of Kiwi wrote this"
 
 
@@ -20,11 +26,11 @@ def contents(folder):
 
 @pytest.fixture
 def copy_of(tmp_path):
-    """A function that copies a golden folder. The test fails if the copy changes."""
+    """A function that copies a folder of 0.10. The test fails if the copy changes."""
     copy, before = tmp_path / "copy", {}
 
     def make(name):
-        shutil.copytree(GOLDEN / name, copy)
+        shutil.copytree(UNPUBLISHED / name, copy)
         before.update(contents(copy))
         return copy
     yield make
@@ -32,11 +38,38 @@ def copy_of(tmp_path):
     assert not [path for path in before | after if before.get(path) != after.get(path)]
 
 
-def test_a_golden_backup_restores(start_node):
-    expected = json.loads((GOLDEN / "saved" / "expected.json").read_text())
-    node = start_node({"restore-from": GOLDEN / "saved" / "backup"})
+def name_of(path):
+    return str(path.relative_to(UNPUBLISHED.parent))
+
+
+def assert_data(node, folder):
     with node.client() as client:
-        assert golden_data.observe(client) == expected
+        assert golden_data.observe(client) == json.loads((folder / "expected.json").read_text())
+
+
+@pytest.mark.parametrize("folder", sorted(data.parent for release in FROZEN for data in release.glob("*/data")),
+                         ids=name_of)
+def test_a_golden_data_directory_opens(folder, start_node, tmp_path):
+    engine = folder.name.partition("-")[0]
+    args = {KEY_FILE: folder / "key"} if folder.name == "encrypted" else {"raft.log-engine": engine}
+    node = start_node(args, folder=shutil.copytree(folder / "data", tmp_path / "data"))
+    assert_data(node, folder)
+    ok(node.command("RAFT.CHECKPOINT"))
+    node.kill()
+    assert_data(node.start(), folder)
+
+
+@pytest.mark.parametrize("release", FROZEN, ids=name_of)
+def test_a_golden_archive_replays(release, start_node):
+    succeeded(ctl("check", release / "saved" / "archive"))
+    assert_data(start_node({"restore-from": release / "saved" / "archive"}), release / "saved")
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=name_of)
+def test_a_golden_backup_restores(release, start_node):
+    node = start_node({"restore-from": release / "saved" / "backup"})
+    assert_data(node, release / "saved")
+    with node.client() as client:
         ok(client.command("SET", "string:new", "written by a later build"))
     node.kill()
     del node.args["restore-from"]
@@ -46,7 +79,7 @@ def test_a_golden_backup_restores(start_node):
         assert error_of(client.command("STRLEN", "string:new")).startswith("NOPERM")
 
 
-@pytest.mark.parametrize("args", [{}, {"restore-from": GOLDEN / "saved" / "backup"}], ids=["start", "restore"])
+@pytest.mark.parametrize("args", [{}, {"restore-from": UNPUBLISHED / "saved" / "backup"}], ids=["start", "restore"])
 def test_an_older_data_directory_is_refused(copy_of, args):
     output = Server(args, folder=copy_of("segments-killed/data")).refused_start()
     assert STEPS in output and "--restore-from FILE" in output

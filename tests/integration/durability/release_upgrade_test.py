@@ -1,0 +1,69 @@
+"""`make suite NAME=upgrade`: upgrades clusters of the last release to this build, node by node, and rolls them back.
+
+golden_test.py covers the files of that release. These tests add its messages, and the state of members and shards.
+"""
+import runpy
+
+import pytest
+
+from testing import paths
+from testing.cluster import wait_equal
+from testing.ctl import ctl, succeeded
+from testing.mixed_load import MixedLoad
+from testing.resp import ok
+from testing.shards import SLOTS
+from testing.upgrades import HOLD, feature_level, restart_with, supported_level
+from testing.wait import wait_until
+
+pytestmark = pytest.mark.soak
+CHECKOUT = paths.ROOT / ".cache" / "last-release"
+RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
+CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
+
+
+def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
+    golden = runpy.run_path(CHECKOUT / "tests/integration/durability/golden_data.py")  # Ours may have newer commands.
+    cluster = start_cluster(binary=RELEASED)
+    with cluster.wait_serving().client() as client:
+        golden["send"](client, (*golden["first_commands"](), *golden["after_checkpoint"]()))
+        expected = golden["observe"](client) | CHANGED_BY_THE_LOAD
+    for node in cluster.servers:
+        node.args[HOLD] = feature_level(node)
+    with MixedLoad(cluster.servers, seed) as load:
+        for binary in (paths.kiwi_server(), RELEASED, paths.kiwi_server()):
+            for node in cluster.servers:
+                # The node catches up by a snapshot and then leads, so both builds play both parts.
+                node.stop()
+                load.await_progress()
+                cluster.compact_logs()
+                restart_with(node, binary)
+                succeeded(ctl("status", "--wait", node=node))
+                succeeded(ctl("transfer", node.id, node=node))
+                with node.client() as client:
+                    assert golden["observe"](client) | CHANGED_BY_THE_LOAD == expected
+                    golden["send"](client, golden["random_commands"]())
+                load.await_progress()
+        for node in cluster.servers:
+            del node.args[HOLD]
+            restart_with(node, paths.kiwi_server())
+            cluster.wait_serving()
+        wait_until("the level is that of this build", lambda: feature_level(node) == supported_level(node))
+    wait_equal(cluster.servers)
+
+
+def test_slots_migrate_between_the_builds(start_shards):
+    shards = start_shards(nodes=3, binary=RELEASED)
+    for number in range(200):
+        ok(shards.command("SET", number, number))
+    for node in shards.servers:
+        node.args[HOLD] = feature_level(node)
+    for cluster in shards.clusters:
+        for node in cluster.servers:
+            restart_with(node, paths.kiwi_server())
+            cluster.wait_serving()
+            shards.await_agreement()
+            for source, target in ((0, 1), (1, 0)):
+                shards.migrate(source, target, 0, SLOTS // 4)
+    assert [int(shards.command("GET", number)) for number in range(200)] == list(range(200))
+    for cluster in shards.clusters:
+        wait_equal(cluster.servers)
