@@ -139,6 +139,9 @@ def same_sorted(args, kiwi, redis):
     """Handles SORT, whose order is unspecified for equal elements and without sorting."""
     options = [arg.lower() for arg in args[2:]]
     by = [args[2:][i + 1] for i, option in enumerate(options[:-1]) if option == b"by"]
+    if kiwi != redis and not by and b"alpha" in options and isinstance(redis, list):
+        # Valkey uses strcoll, for which elements are equal if they differ only after a NUL.
+        kiwi, redis = ([each and each.partition(b"\0")[0] for each in reply] for reply in (kiwi, redis))
     if kiwi == redis or not by or (all(b"*" in pattern for pattern in by) and b"alpha" not in options):
         return kiwi == redis
     return len(kiwi) == len(redis) if b"limit" in options else sorted(kiwi, key=repr) == sorted(redis, key=repr)
