@@ -68,6 +68,33 @@ def without_long_waits(args):
     return args
 
 
+def comparable(args):
+    """Changes a command, in a script or outside, so that Kiwi and Valkey can be expected to agree on it."""
+    args = without_long_waits(args)
+    # A short time to live may expire on only one of the servers.
+    if args[0].lower() in (b"xclaim", b"xautoclaim") and len(args) > 4 and args[4].isdigit() and len(args[4]) < 9:
+        args[4] = b"0"
+    if args[0].lower() == b"xautoclaim":  # Valkey allocates for as many as COUNT says
+        args = [b"2" if arg[:4] == b"9223" else arg for arg in args]
+    if args[0].lower() == b"lset" and len(args) > 2 and len(args[2]) > 9:  # Valkey cuts the index to 32 bits.
+        args[2] = b"999999999"
+    # These would fill the machine's memory, or end the test.
+    if args[0].lower() in (b"hrandfield", b"srandmember", b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
+        args[2] = b"-9"
+    if args[0].lower() in (b"setbit", b"bitfield"):
+        args = [b"7" if arg == b"2147483648" or arg.startswith(b"-92233") else arg for arg in args]
+    # String commands may have corrupted the value. Valkey then keeps the elements that came before the error.
+    if args[0].lower() == b"pfadd" and len(args) > 3 and args[1] not in COUNTED_KEYS:
+        del args[3:]
+    # With one key Valkey stores the answer in the value; with that key twice it does not.
+    if args[0].lower() == b"pfcount" and len(args) == 2 and args[1] not in COUNTED_KEYS:
+        args.append(args[1])
+    # Pops all members, because each server would otherwise keep different ones.
+    if args[0].lower() == b"spop" and (len(args) == 2 or len(args) == 3 and args[2].isdigit()):
+        args[2:] = [b"1000"]
+    return args
+
+
 class Generator:
     def __init__(self, seed):
         self.random = random.Random(seed)
@@ -296,8 +323,9 @@ class Generator:
     def range_options(self):
         options = []
         while self.chance(0.4):
-            options += self.one([b"WITHSCORES"], [b"LIMIT", self.integer(), self.integer()], [b"BYSCORE"], [b"BYLEX"],
-                                [b"REV"])
+            # A negative offset selects nothing in Redis, but counts from the end in Valkey's skip list.
+            limit = [b"LIMIT", self.integer().lstrip(b"-"), self.integer()]
+            options += self.one([b"WITHSCORES"], limit, [b"BYSCORE"], [b"BYLEX"], [b"REV"])
         return options
 
     def zsets(self):
@@ -601,15 +629,15 @@ class Generator:
     # Commands whose replies have an order, called by a script.
     def scripts(self):
         args = self.one(self.strings, self.lists, self.zsets, self.bits)()
-        # Their replies have no order, or know options of later versions.
-        if args[0].lower() in (b"zrandmember", b"zscan", b"zrank", b"zrevrank") or b"IDX" in args:
+        # Their replies have no order, or differ in later versions.
+        if args[0].lower() in (b"zrandmember", b"zscan", b"zrank", b"zrevrank", b"getex") or b"IDX" in args:
             args = [b"GET", self.key()]
         call = self.one(b"return redis.call(unpack(ARGV))", b"return redis.pcall(unpack(ARGV))",
                         b"local r = redis.pcall(unpack(ARGV)) return {type(r), r}",
                         b"redis.setresp(3) return redis.call(unpack(ARGV))",
                         b"return cjson.encode(redis.pcall(unpack(ARGV)))",
                         b"local n = redis.pcall('STRLEN', KEYS[1]) return {n, redis.call(unpack(ARGV))}")
-        args = without_long_waits(without_short_lives(args))
+        args = comparable(without_short_lives(args))
         return [b"EVAL", call, b"1", self.key(), *args]
 
     def malformed(self, args):
@@ -636,31 +664,9 @@ class Generator:
             self.lists, self.lists, self.streams, self.streams, self.bits, self.bits, self.hyperloglogs,
             self.hyperloglogs, self.generic, self.geo, self.sort, self.scripts)
         args = make()
-        if self.chance(0.07) and not set(args) & {*LEX_KEYS, DISTANCES}:
+        # A malformed EVAL would shift the command inside it, which has been made comparable already.
+        if self.chance(0.07) and not set(args) & {*LEX_KEYS, DISTANCES, b"EVAL"}:
             args = without_short_lives(self.malformed(args))
         if self.chance(0.2):
             args[0] = self.one(args[0].lower(), args[0].capitalize())
-        args = without_long_waits(args)
-        # A short time to live may expire on only one of the servers.
-        if args[0].lower() in (b"xclaim", b"xautoclaim") and len(args) > 4 and args[4].isdigit() and len(args[4]) < 9:
-            args[4] = b"0"
-        if args[0].lower() == b"xautoclaim":  # Valkey allocates for as many as COUNT says
-            args = [b"2" if arg[:4] == b"9223" else arg for arg in args]
-        if args[0].lower() == b"lset" and len(args) > 2 and len(args[2]) > 9:  # Valkey cuts the index to 32 bits.
-            args[2] = b"999999999"
-        # These would fill the machine's memory, or end the test.
-        if args[0].lower() in (b"hrandfield", b"srandmember",
-                               b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
-            args[2] = b"-9"
-        if args[0].lower() in (b"setbit", b"bitfield"):
-            args = [b"7" if arg == b"2147483648" or arg.startswith(b"-92233") else arg for arg in args]
-        # String commands may have corrupted the value. Valkey then keeps the elements that came before the error.
-        if args[0].lower() == b"pfadd" and len(args) > 3 and args[1] not in COUNTED_KEYS:
-            del args[3:]
-        # With one key Valkey stores the answer in the value; with that key twice it does not.
-        if args[0].lower() == b"pfcount" and len(args) == 2 and args[1] not in COUNTED_KEYS:
-            args.append(args[1])
-        # Pops all members, because each server would otherwise keep different ones.
-        if args[0].lower() == b"spop" and (len(args) == 2 or len(args) == 3 and args[2].isdigit()):
-            args[2:] = [b"1000"]
-        return args
+        return comparable(args)
