@@ -1,7 +1,9 @@
 """Checks the page that report.py generates from known figures."""
+import re
 from xml.etree import ElementTree
 
 import report
+from testing import paths
 
 HOT = "SET 1,000 hot keys of that 1 GB, pipeline 16"
 PEAKS = {"peak_bytes": 1 << 20, "private_bytes": 1 << 20}
@@ -63,3 +65,10 @@ def test_a_partial_run_says_what_is_missing(tmp_path):
     assert page.count("**not run**") == len(report.titled_phases()) - 1
     assert "**`set-4kb` failed:** the server replied -OOM" in page
     assert "multiplied by 0.5" in page
+
+
+def test_the_readme_quotes_the_published_run():
+    page = (paths.ROOT / "docs" / "performance.md").read_text()
+    measured = re.findall(r"`three-.*?\|.*?\|.*?\| <br>\**(\d\.\d\d)", page)
+    quoted = re.findall(r"\| (\S+) and (\S+) \| (\S+) and (\S+) \|", (paths.ROOT / "README.md").read_text())
+    assert [ratio for column in (0, 2) for row in quoted for ratio in row[column:column + 2]] == measured != []
