@@ -15,6 +15,7 @@
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "commands/acl/audit_log.h"
+#include "commands/acl/users.h"
 #include "monitoring/http_endpoint.h"
 #include "net/tls/store.h"
 #include "request/dispatcher.h"
