@@ -121,7 +121,9 @@ void ArchiveService::CheckConditions(health::ConditionList& out) const {
                        fmt::format("the archiver has stopped or cannot keep up, so {} may lack "
                                    "the writes since {}",
                                    archive.location, FormatUtc(archive.complete_unix_ms))));
-  out.Check(kArchiveFailed, archive.fault.empty() ? archive.drill_fault : archive.fault);
+  // A failed drill starts a backup, which may fail too. Neither fault must hide the other.
+  const bool both = !archive.drill_fault.empty() && !archive.fault.empty();
+  out.Check(kArchiveFailed, archive.drill_fault + (both ? "; " : "") + archive.fault);
 }
 
 void ArchiveService::AddStats(metrics::Report& out) const {

@@ -156,6 +156,7 @@ def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store):
 def test_a_drill_notices_a_retired_key(site):
     site.restart_archiver(drill_every="1s")
     write_keys(site.archivers_keys, new_key())
+    site.await_condition("archive-failed", "cannot take a backup")
     site.await_condition("archive-failed", "the restore drill has failed")
     write_keys(site.archivers_keys, site.key)
     site.await_healthy()
