@@ -120,8 +120,7 @@ constexpr CommandSpec kEventsSubcommands[] = {
     Spec("add", EventsAdd, -9, kWithData, kNoKeys,
          {"stream PREFIX prefix ON events MAXLEN count [VALUES]", "7.0.0", kRulesCost,
           "Appends the named events of the keys with a prefix to a stream, in the commit of their "
-          "write. "
-          "The names are separated by commas, and * selects all."}),
+          "write. The names are separated by commas, and * selects all."}),
     Spec("del", EventsDel, 3, kWithData, kNoKeys,
          {"stream", "7.0.0", kRulesCost, "Removes the rule of a stream, and keeps the stream."}),
     Help("7.0.0"),

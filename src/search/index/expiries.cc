@@ -52,7 +52,7 @@ void Expiries::Renew(std::vector<Renewal> renewals) {
   if (renewals.empty()) return;
   std::ranges::sort(renewals, {}, &Renewal::first);
   Renewed all;
-  // Of two entries for a document, the union takes that of its first range.
+  // set_union prefers its first range, so a new renewal replaces an old one.
   const std::vector<Renewal> none;
   std::ranges::set_union(renewals, renewed_ != nullptr ? renewed_->sorted : none,
                          std::back_inserter(all.sorted), {}, &Renewal::first, &Renewal::first);

@@ -263,7 +263,7 @@ bool Matcher::AddNear(const Clause& all, const Bitmap& docs, size_t places_max, 
         keep({doc, after[-1].second, last});
       if (next.size() / 2 > places_max || !stop_.Spend(64)) return false;
     }
-    // Of the windows that begin at one position, the shortest suffices.
+    // Keep only the shortest window for each start position.
     std::ranges::sort(next);
     const auto repeated =
         std::ranges::unique(next, {}, [](const Window& w) { return std::pair(w.doc, w.first); });
