@@ -126,7 +126,8 @@ def _parse(path, unit):
 def _alone(path, unit):
     # The precompiled header of the upper libraries contains Kiwi's own headers, and would hide their absence.
     flags = [flag.replace("/kiwi_cluster.dir/", "/kiwi_base.dir/") for flag in unit.flags]
-    unit = unit._replace(flags=[flag for flag in flags if flag != "-O0"])  # The header of base is optimised.
+    if flags != unit.flags:
+        unit = unit._replace(flags=[flag for flag in flags if flag != "-O0"])  # The header of base is optimised.
     if path.suffix == ".cc" and USING.search(path.read_text()):
         return path, [CLANG_TIDY, "--quiet", "--checks=-*,misc-unused-*-decls", path, "--", *unit.flags]
     return _parse(path, unit)
