@@ -1,7 +1,8 @@
 """Runs three nodes as in production, under a mixed load with six evenly spaced faults (`make suite NAME=soak`).
 
 The clients use TLS and connect through HAProxy, and an archiver runs. A kill and a rolling upgrade come first. All
-processes then live to the end, so that a restart cannot hide a leak.
+processes then live to the end, so that a restart cannot hide a leak. Memory levels off after about ten minutes, so a
+run needs half an hour to pass.
 """
 import collections
 import contextlib
@@ -25,8 +26,8 @@ from testing.wait import wait_until
 pytestmark = pytest.mark.probed
 
 REQUESTS_PER_SECOND = 600
-# HAProxy sends new connections to a frozen node until three checks, of 2.5 s each, have failed. No fault may cost more.
-FAILURES_PER_FAULT_MAX = 7.5 * REQUESTS_PER_SECOND
+# The requests that a failing client cannot send count too, so this is an outage of 2.5 s. Runs show up to 1.3 s.
+FAILURES_PER_FAULT_MAX = 2.5 * REQUESTS_PER_SECOND
 Usage = collections.namedtuple("Usage", "memory_mb descriptors threads disk_mb")
 
 
