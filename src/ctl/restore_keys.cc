@@ -32,9 +32,9 @@
 #include "ctl/progress.h"
 #include "ctl/queries.h"
 #include "ctl/shards/topology.h"
-#include "keyspace/event_rules.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
+#include "keyspace/types/hash_value.h"
 #include "net/resp/reply_check.h"
 #include "net/resp/request_parser.h"
 
@@ -137,38 +137,63 @@ class KeyRestorer {
     return source;
   }
 
-  static int64_t ExpiryOf(const keyspace::Db& db, const keyspace::Object& object) {
-    return object.has_expiry() ? db.access().ToUnixMs(object.expire_at_ms()) : 0;
+  static KeyState StateOf(const keyspace::Db& db, const keyspace::Object& object) {
+    return {rdb::SealPayload(rdb::EncodeValue(object, db.access())),
+            object.has_expiry() ? db.access().ToUnixMs(object.expire_at_ms()) : 0};
   }
 
-  static KeyState StateOf(const keyspace::Db& db, const keyspace::Object& object) {
-    return {rdb::SealPayload(rdb::EncodeValue(object, db.access())), ExpiryOf(db, object)};
+  // Returns the matching keys that are still alive, after removing their fields that have expired
+  // since. The plan then compares and counts what RESTORE would really create.
+  std::vector<const keyspace::Object*> SelectLive(const keyspace::Db& source,
+                                                  const shards::SlotSet& slots) {
+    std::vector<std::string> keys;
+    slots.ForEach([&](uint16_t slot) {
+      source.ForEachInSlot(slot, [&](const keyspace::Object& object) {
+        if (Matches(object.key())) keys.emplace_back(object.key());
+        return true;
+      });
+    });
+    matched_ += keys.size();
+    keyspace::AccessContext now = source.access();
+    now.now_ms = std::max(now.now_ms, now.FromUnixMs(clock_->WallMs()));
+    keyspace::Db db(source.keyspace(), source.index(), now);
+    std::vector<const keyspace::Object*> objects;
+    for (const std::string& key : keys) {
+      const keyspace::Object* object = db.FindNoTouch(key);
+      if (object == nullptr) {
+        ++expired_;
+        continue;
+      }
+      if (object->has_expiring_fields()) {
+        expired_fields_ += keyspace::HashWriter(db, key).RemoveExpired(SIZE_MAX);
+        object = db.FindNoTouch(key);
+      }
+      objects.push_back(object);
+    }
+    return objects;
+  }
+
+  // Overwriting the stream of one of the cluster's rules would lose events, and repeat others.
+  Status SkipEventStreams(uint64_t target_db, std::vector<const keyspace::Object*>* objects) {
+    KIWI_ASSIGN_OR_RETURN(const Value rules, pipeline_.Ask(target_db, {"EVENTS", "LIST"}));
+    if (rules.error) return ErrorOf(rules);
+    for (const Value& rule : rules.items) {
+      const std::string& stream = rule["stream"].text;
+      const auto is_stream = [&](const auto* object) { return TargetKey(*object) == stream; };
+      if (std::erase_if(*objects, is_stream) == 0) continue;
+      --matched_;
+      PrintWarning("skipping " + ctl::KeyName(target_db, stream) +
+                   ", which would rewind the readers of its events; --to-prefix restores a copy");
+    }
+    return {};
   }
 
   // Adds the steps for one database.
   Status Plan(const keyspace::Db& db, uint64_t index, const shards::SlotSet& slots) {
-    std::vector<const keyspace::Object*> objects;
-    const int64_t now_ms = clock_->WallMs();
-    slots.ForEach([&](uint16_t slot) {
-      db.ForEachInSlot(slot, [&](const keyspace::Object& object) {
-        if (!Matches(object.key())) return true;
-        if (options_.to_prefix.empty() && !options_.to_db &&
-            db.keyspace().event_rules().IsStream(db.index(), object.key())) {
-          PrintWarning(
-              "skipping " + ctl::KeyName(index, object.key()) +
-              ", which would rewind the readers of its events; --to-prefix restores a copy");
-          return true;
-        }
-        ++matched_;
-        if (object.has_expiry() && ExpiryOf(db, object) <= now_ms) {
-          ++expired_;
-        } else {
-          objects.push_back(&object);
-        }
-        return true;
-      });
-    });
-    if (!objects.empty()) KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(TargetDb(index)));
+    std::vector<const keyspace::Object*> objects = SelectLive(db, slots);
+    if (objects.empty()) return {};
+    KIWI_RETURN_IF_ERROR(pipeline_.CheckDatabase(TargetDb(index)));
+    KIWI_RETURN_IF_ERROR(SkipEventStreams(TargetDb(index), &objects));
     for (const keyspace::Object* const object : objects) {
       if (!options_.to_db || merged_names_.insert(object->key()).second) continue;
       return {StatusCode::kInvalidArgument,
@@ -209,7 +234,8 @@ class KeyRestorer {
 
   Status AskConsent() const {
     if (matched_ == 0)
-      return {StatusCode::kNotFound, "no key in " + options_.source + " matches at that point"};
+      return {StatusCode::kNotFound,
+              "no key in " + options_.source + " that can be restored matches at that point"};
     const uint64_t created = steps_.size() - overwritten_;
     Print(fmt::format("{} keys match: {} to create, {} to overwrite, {} {}, {} expired\n", matched_,
                       created, overwritten_, kept_, options_.keep_existing ? "kept" : "unchanged",
@@ -225,7 +251,11 @@ class KeyRestorer {
     if (options_.to_db)
       Print(fmt::format("they go into database {}\n", *options_.to_db),
             {{"to_db", *options_.to_db}});
-    if (expired_ != 0) PrintWarning("to restore the keys that have expired since, add --keep-ttl");
+    if (expired_ + expired_fields_ != 0) {
+      PrintWarning(fmt::format(
+          "{} keys and {} hash fields have expired since; to restore them, add --keep-ttl",
+          expired_, expired_fields_));
+    }
     if (overwritten_ == 0) return {};
     return Confirm(
         fmt::format("This will overwrite {} keys of {}, whose present values are lost:{}{}",
@@ -285,6 +315,7 @@ class KeyRestorer {
   std::unordered_set<std::string_view> merged_names_;  // Only with `to_db`.
   uint64_t matched_ = 0;
   uint64_t expired_ = 0;
+  uint64_t expired_fields_ = 0;  // In keys that are restored without them.
   uint64_t kept_ = 0;
   uint64_t overwritten_ = 0;
   std::string examples_;  // A line for each of the first keys to overwrite.

@@ -73,7 +73,7 @@ const std::string* ErrorIn(const Value& reply) {
 // Converts the error to kUnavailable, because callers would interpret kNetwork as a broken
 // connection to the source rather than to Kiwi.
 Status Unavailable(const Status& why) {
-  return {StatusCode::kUnavailable, "Kiwi is not accepting writes: " + std::string(why.message())};
+  return {StatusCode::kUnavailable, "cannot write to Kiwi: " + std::string(why.message())};
 }
 
 Status OutcomeUnknown(const std::string& why) {

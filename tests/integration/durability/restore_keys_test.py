@@ -5,6 +5,7 @@ import os
 import pytest
 
 from testing.ctl import ctl, refusal, succeeded
+from testing.events import add_rule
 from testing.resp import ok
 from testing.wait import wait_until
 
@@ -85,6 +86,37 @@ def test_an_expired_key_returns_only_with_keep_ttl(node, tmp_path):
     restore = ("restore", archive, "--match", "session", "--until-index", position)
     assert "1 expired" in succeeded(ctl(*restore, node=node))
     assert "restored 1 keys" in succeeded(ctl(*restore, "--keep-ttl", node=node))
+
+
+def test_hash_fields_that_have_expired_since_are_left_out(node, tmp_path):
+    archive = tmp_path / "archive"
+    succeeded(ctl("archive", archive, "--once", node=node))
+    assert node.command("HSET", "partly", "stays", 1) == 1
+    with node.client() as client:
+        client.pipeline([*(("HSETEX", key, "PX", 2000, "FIELDS", 1, "f", 1) for key in ("partly", "wholly")),
+                         ("DEL", "partly")])
+    wait_until("the fields have expired", lambda: not node.command("EXISTS", "wholly"))
+    ok(node.command("SET", "wholly", "live"))
+    succeeded(ctl("archive", archive, "--once", node=node))
+    position = succeeded(ctl("log", archive, "--command", "del")).split()[0]
+    restore = ("restore", archive, "--match", "*ly", "--until-index", position)
+    first = ctl(*restore, node=node)
+    assert "1 to create, 0 to overwrite, 0 unchanged, 1 expired" in succeeded(first)
+    assert "1 keys and 1 hash fields have expired" in first.stdout
+    assert (node.command("HKEYS", "partly"), node.command("GET", "wholly")) == ([b"stays"], b"live")
+    assert "0 to overwrite, 1 unchanged" in succeeded(ctl(*restore, node=node))
+
+
+def test_the_stream_of_a_live_rule_is_never_overwritten(node, backup):
+    for index, key in ((0, "log"), (0, "g"), (2, "log")):
+        ok(in_database(node, index, "XADD", key, "*", "old", 1))
+    succeeded(ctl("backup", backup, node=node))
+    add_rule(node.command, "log", "k")
+    ok(node.command("SET", "k", 1))
+    entries = node.command("XRANGE", "log", "-", "+")
+    for selection in (("log",), ("log", "--to-db", 0), ("g", "--to-prefix", "lo")):
+        assert "rewind the readers" in ctl("restore", backup, "--yes", "--match", *selection, node=node).stdout
+        assert node.command("XRANGE", "log", "-", "+") == entries
 
 
 def test_a_key_that_is_too_large_is_named_and_the_others_return(node, backup):
