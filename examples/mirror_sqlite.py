@@ -9,10 +9,11 @@ import redis
 
 
 def copy_key(kiwi, db, key):
-    db.execute("DELETE FROM hashes WHERE key = ?", [key])
+    name = key.encode(errors="surrogateescape").decode(errors="backslashreplace")  # A key need not be UTF-8.
+    db.execute("DELETE FROM hashes WHERE key = ?", [name])
     kind, fields = kiwi.pipeline().type(key).hgetall(key).execute(raise_on_error=False)
     if kind == "hash":
-        db.execute("INSERT INTO hashes VALUES (?, ?)", [key, json.dumps(fields)])
+        db.execute("INSERT INTO hashes VALUES (?, ?)", [name, json.dumps(fields)])
 
 
 def copy_all(kiwi, db, prefix):
@@ -28,9 +29,12 @@ def mirror(kiwi, db, prefix):
     db.execute("CREATE TABLE IF NOT EXISTS hashes (key TEXT PRIMARY KEY, fields TEXT)")
     db.execute("CREATE TABLE IF NOT EXISTS position (id TEXT, seq INTEGER)")
     with db:
-        if not db.execute("SELECT * FROM position").fetchone():
+        position = db.execute("SELECT id FROM position").fetchone()
+        # If the last entry is gone, the cluster may have been rolled back to an earlier moment.
+        if not position or not kiwi.xrange(stream, position[0], position[0]):
             copy_all(kiwi, db, prefix)
-            db.execute("INSERT INTO position VALUES ('0', 0)")
+            db.execute("DELETE FROM position")
+            db.execute("INSERT INTO position VALUES ('0-0', 0)")
     while True:
         last_id, seq = db.execute("SELECT * FROM position").fetchone()
         with db:
@@ -49,5 +53,5 @@ if __name__ == "__main__":
     parser.add_argument("prefix")
     parser.add_argument("file")
     args = parser.parse_args()
-    kiwi = redis.from_url(args.url, decode_responses=True, encoding_errors="backslashreplace")
+    kiwi = redis.from_url(args.url, decode_responses=True, encoding_errors="surrogateescape")
     mirror(kiwi, sqlite3.connect(args.file), args.prefix)

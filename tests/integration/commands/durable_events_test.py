@@ -164,6 +164,9 @@ def test_the_recipe_mirrors_hashes_into_sqlite(node, tmp_path):
             ([("RENAME", "user:1", "user:2"), ("HSET", "user:2", "b", 2)], {"user:2": {"a": "1", "b": "2"}}),
             ([("DEL", "user:2"), ("HSET", "user:3", "a", 3), ("XTRIM", "changes:user:", "MAXLEN", 1)],
              {"user:3": {"a": "3"}}),
+            ([("HSET", b"user:\xff", "a", 4)], {"user:3": {"a": "3"}, r"user:\xff": {"a": "4"}}),
+            # Like a rollback, this changes a key without an event, and takes the mirror's position from the stream.
+            ([("EVENTS", "DEL", "changes:user:"), ("DEL", "user:3", "changes:user:")], {r"user:\xff": {"a": "4"}}),
             ([("FLUSHALL",)], {})):
         for command in commands:
             ok(node.command(*command))
