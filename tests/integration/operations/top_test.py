@@ -51,10 +51,13 @@ def test_top_sees_the_calls_of_all_members(start_cluster):
         client.pipeline([("SET", f"app:session:{i}", "x" * 1000, "EX", 9999) for i in range(2000)])
         client.pipeline([("SET", f"user:{i}:cart", "x" * 400) for i in range(1000)])
         client.pipeline([("SELECT", 3), ("SET", "large\x1b", "x" * 1_200_000), ("DEBUG", "SLEEP", 0.3)])
+    # The asked node scans its own keys once in ten seconds, so it must have them all beforehand.
+    ok(leader.command("SET", "warm", 1))
+    keys = asked.command("DBSIZE") + 1
     with repeating(busy, *[("GET", "hot")] * 20, ("SET", "warm", 1)):
         report = wait_until("top finds the hot key", lambda: (found := top(asked))["hot_keys"] and found)
         assert "app:session:" in succeeded(ctl("top", node=asked))
-    assert report["missing"] == [] and report["memory"]["keys"] == leader.command("DBSIZE") + 1
+    assert report["missing"] == [] and report["memory"]["keys"] == keys
     sessions, unprefixed, users = report["prefixes"][:3]
     assert (sessions["name"], sessions["keys"], sessions["persistent_bytes"]) == ("app:session:", 2000, 0)
     assert (users["name"], users["keys"], users["persistent_bytes"]) == ("user:", 1000, users["bytes"])
