@@ -14,6 +14,8 @@ constexpr int kSpins = 64;
 void Pause() {
 #if defined(__SSE2__)
   _mm_pause();
+#elif defined(__aarch64__)
+  asm volatile("isb");  // `yield` takes no time on most cores.
 #endif
 }
 
@@ -96,7 +98,9 @@ bool SharedMutex::TryLockSharedSlow() {
 }
 
 void SharedMutex::WakeSleepers() {
-  state_.fetch_and(~kSleepers, std::memory_order_relaxed);
+  // notify_all does nothing if it counts no waiter. If it could count before the flag is cleared, a
+  // thread could fall asleep in between, and no later unlock would wake it.
+  state_.fetch_and(~kSleepers, std::memory_order_seq_cst);
   state_.notify_all();
 }
 

@@ -43,12 +43,12 @@ class ClientGate {
   void Set(Source source, const identity::Condition& condition) KIWI_EXCLUDES(mu_);
   // Returns the most severe condition of all sources.
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
-  identity::State state() const { return state_.load(std::memory_order_relaxed); }
+  identity::State state() const { return state_.load(std::memory_order_acquire); }
   // Closes the gate from the start until the node has replayed as much of its log as it knows to be
   // committed, and while it installs a snapshot. `progress` is for clients to read; an empty string
   // ends the loading. Everything that reports a node as loading asks the gate.
   void SetLoading(std::string progress) KIWI_EXCLUDES(mu_);
-  bool loading() const { return loading_.load(std::memory_order_relaxed); }
+  bool loading() const { return loading_.load(std::memory_order_acquire); }
   bool open() const { return state() == identity::State::kServing && !loading(); }
   bool fenced() const { return state() == identity::State::kFenced; }
   // Returns true if clients should wait for the gate to open. INFO reports that as `loading`,
@@ -59,7 +59,7 @@ class ClientGate {
   // Returns true once this shard has checked in with the cluster, that is, when the source kShard
   // is not closing the gate. Before the check-in, the whole shard may be an outdated copy that
   // still has ACL users who have since been deleted.
-  bool checked_in() const { return checked_in_.load(std::memory_order_relaxed); }
+  bool checked_in() const { return checked_in_.load(std::memory_order_acquire); }
   // Returns true if the gate will not open soon, so a client should try another node.
   bool needs_operator() const { return state() >= identity::State::kNeedsRecovery; }
 

@@ -1,6 +1,7 @@
 #include "request/upload.h"
 
 #include <sys/mman.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <memory>
@@ -156,7 +157,6 @@ constexpr int kPiecesInFlightMax = 4;
 // The maximum number of retries per upload. Retries are needed because a leader change can lose
 // pieces.
 constexpr int kRepeatsMax = 10;
-constexpr uintptr_t kPageBytes = 4096;
 
 }  // namespace
 
@@ -282,8 +282,9 @@ void Upload::ReleaseMemory(uint64_t bytes) {
 void Upload::GiveBackInput() {
   if (args_.keeps_input) return;
   const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());
-  if (given_back_ == 0) given_back_ = (begin / kPageBytes + 2) * kPageBytes;
-  const uintptr_t end = (begin + held_) / kPageBytes * kPageBytes;
+  const auto page_bytes = static_cast<uintptr_t>(sysconf(_SC_PAGESIZE));
+  if (given_back_ == 0) given_back_ = (begin / page_bytes + 2) * page_bytes;
+  const uintptr_t end = (begin + held_) / page_bytes * page_bytes;
   if (end <= given_back_) return;
   (void)madvise(reinterpret_cast<void*>(given_back_), end - given_back_, MADV_DONTNEED);
   given_back_ = end;

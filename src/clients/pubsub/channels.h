@@ -99,7 +99,8 @@ class Channels {
   // Starts recording which names have a changed subscriber count. TakeChanges returns those counts,
   // to be sent to other nodes.
   void NoteChanges() { notes_changes_ = true; }
-  bool changed() const { return changed_.load(std::memory_order_relaxed); }
+  // The load is seq_cst, so that it cannot precede the unlock in Pubsub::SendChangedCounts.
+  bool changed() const { return changed_.load(); }
   // Returns the current counts of the names that have changed since the last call.
   std::vector<SubscriberCount> TakeChanges() KIWI_EXCLUDES(mu_);
 

@@ -87,7 +87,8 @@ class AppliedState {
   uint64_t feature_level() const { return feature_level_.load(std::memory_order_relaxed); }
 
   void SetPosition(Term term, LogIndex index) {
-    term_.store(term, std::memory_order_relaxed);
+    // A new leader that sees its term here must also see the clock of the earlier entries.
+    term_.store(term, std::memory_order_release);
     index_.store(index, std::memory_order_release);
   }
   // Sets the feature level, and returns the previous one.
