@@ -28,6 +28,12 @@ add_compile_definitions(_FILE_OFFSET_BITS=64)
 add_compile_options(-Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual -fno-omit-frame-pointer)
 # All nodes must compute the same results, whether or not their processors can fuse multiply and add.
 add_compile_options(-ffp-contract=off)
+# `char` is unsigned by default on arm64, where bytes from 0x80 on would compare and convert differently.
+if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  add_compile_options(-fsigned-char)
+  # g++ would note each argument that its versions before 10 passed differently.
+  add_compile_options(-Wno-psabi)
+endif()
 # Designated initialisers leave the other members at their defaults on purpose.
 add_compile_options(-Wno-missing-field-initializers)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")

@@ -39,8 +39,18 @@ function(kiwi_report_missing_dependencies)
   endif()
 endfunction()
 
-# The status page embeds this script. No compiler includes it.
-kiwi_dependency(chartjs libjs-chart.js HEADER chart.min.js PATHS /usr/share/javascript/chart.js)
+# The status page embeds Chart.js, or an empty script if it is missing.
+find_file(KIWI_CHARTJS chart.min.js PATHS /usr/share/javascript/chart.js NO_CMAKE_FIND_ROOT_PATH
+          DOC "The file chart.min.js of Chart.js 3, or OFF")
+set(chartjs_file ${PROJECT_BINARY_DIR}/chart.min.js)
+if(KIWI_CHARTJS)
+  configure_file(${KIWI_CHARTJS} ${chartjs_file} COPYONLY)
+else()
+  message(WARNING "Building without Chart.js, so the status page will have no charts. To get them, install Chart.js 3 "
+                  "(Debian: libjs-chart.js), or name its chart.min.js with -DKIWI_CHARTJS=FILE.")
+  file(CONFIGURE OUTPUT ${chartjs_file} CONTENT "// This server was built without Chart.js.\n")
+endif()
+
 kiwi_dependency(cli11 libcli11-dev MODULE CLI11)
 kiwi_dependency(concurrentqueue libconcurrentqueue-dev HEADER concurrentqueue.h
                 SUFFIXES concurrentqueue concurrentqueue/moodycamel moodycamel)
@@ -54,9 +64,7 @@ kiwi_dependency(isal libisal-dev MODULE libisal)
 kiwi_dependency(jemalloc libjemalloc-dev MODULE jemalloc)
 kiwi_dependency(json nlohmann-json3-dev MODULE nlohmann_json)
 kiwi_dependency(leveldb libleveldb-dev HEADER leveldb/db.h LIBRARY leveldb)
-# In Lua's C++ build, errors are exceptions, so destructors run. Static linking gives all nodes the
-# same interpreter.
-kiwi_dependency(lua liblua5.1-0-dev HEADER lua5.1/lua.hpp LIBRARY liblua5.1-c++.a)
+include(${CMAKE_CURRENT_LIST_DIR}/lua.cmake)
 kiwi_dependency(lz4 liblz4-dev MODULE liblz4)
 kiwi_dependency(lzf liblzf-dev MODULE liblzf)
 kiwi_dependency(microhttpd libmicrohttpd-dev MODULE libmicrohttpd)

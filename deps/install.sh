@@ -3,6 +3,7 @@
 #
 # Installs the missing Debian packages of deps/packages/GROUP.txt. It needs root or sudo only if a package is missing.
 # On a system without apt, it prints the list and succeeds; CMake then names the libraries that it cannot find.
+# A name that ends in `?` is optional: it is installed along with other missing packages, if apt knows it.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -27,7 +28,7 @@ done
 mapfile -t packages < <(grep -hEv '^(#|$)' "${lists[@]}" | sort -u)
 
 if ! command -v apt-get >/dev/null; then
-  echo "This system has no apt. Kiwi needs its equivalents of these Debian packages:"
+  echo "This system has no apt. Kiwi needs its equivalents of these Debian packages (? marks an optional one):"
   echo "${packages[*]}" | fold -s -w 100 | sed 's/^/  /'
   exit 0
 fi
@@ -36,7 +37,7 @@ fi
 exec 9<packages
 flock 9
 
-mapfile -t missing < <(printf '%s\n' "${packages[@]}" |
+mapfile -t missing < <(printf '%s\n' "${packages[@]}" | grep -v '?$' |
   grep -vxFf <(dpkg-query -W -f '${db:Status-Status} ${Package}\n' | sed -n 's/^installed //p'))
 ((${#missing[@]})) || exit 0
 
@@ -54,6 +55,9 @@ fi
 
 apt=(env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 -o Acquire::Retries=3)
 as_root "${apt[@]}" -q update || echo "Some package sources could not be updated; continuing with the others." >&2
+for package in "${packages[@]}"; do
+  if [[ $package == *\? ]] && apt-get -s install "${package%?}" &>/dev/null; then missing+=("${package%?}"); fi
+done
 output=$(as_root "${apt[@]}" install -y --no-remove --no-install-recommends "${missing[@]}" 2>&1 </dev/null) ||
   die "apt-get install failed:
 $output"

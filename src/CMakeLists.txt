@@ -72,9 +72,6 @@ function(kiwi_embed_files target name)
   set(rows "")
   foreach(file IN LISTS ARGN)
     cmake_path(ABSOLUTE_PATH file)
-    if(NOT EXISTS ${file})
-      continue()  # kiwi_report_missing_dependencies() names its package.
-    endif()
     set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${file})
     cmake_path(GET file FILENAME file_name)
     file(READ ${file} bytes HEX)
@@ -123,7 +120,7 @@ kiwi_library(backup OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::expat)
 kiwi_library(monitoring OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js monitoring/page/top.js
-                 ${chartjs_INCLUDE_DIR}/chart.min.js)
+                 ${chartjs_file})
 kiwi_library(search LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
 kiwi_library(server OFF_PATH LIBRARIES kiwi_backup kiwi_monitoring kiwi_search)
 kiwi_library(ctl OFF_PATH LIBRARIES kiwi_server deps::cli11)

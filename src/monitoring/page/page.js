@@ -54,6 +54,10 @@ function setRows(id, rows) {
 
 class TimeChart {
   constructor(id, format) {
+    if (!window.Chart) {
+      byId(id).parentElement.replaceWith(element('p', ['No chart: this server was built without Chart.js.'], 'none'));
+      return;
+    }
     const grid = {color: '#8882', drawBorder: false};
     this.chart = new Chart(byId(id), {
       type: 'line',
@@ -80,10 +84,11 @@ class TimeChart {
   // Adds a point to each line. `values` holds pairs of label and value; other lines get a gap.
   add(values) {
     this.append(values, Date.now());
-    this.chart.update();
+    this.chart?.update();
   }
 
   append(values, now) {
+    if (!this.chart) return;
     const byLabel = new Map(values);
     const lines = this.chart.data.datasets;
     for (const label of byLabel.keys()) {
@@ -99,7 +104,7 @@ class TimeChart {
   }
 }
 
-Chart.defaults.color = getComputedStyle(byId('about')).color;
+if (window.Chart) Chart.defaults.color = getComputedStyle(byId('about')).color;
 const charts = {
   throughput: new TimeChart('throughput', count),
   latency: new TimeChart('latency', seconds),
