@@ -163,6 +163,9 @@ class Replayer {
       return s.WithContext(fmt::format("entry {}", entry.index));
     KIWI_RETURN_IF_ERROR(applier_.Apply(entry, {}, MayBlock::kYes));
     host_.clock = applier_.clock();
+    // The replay skips membership changes, but the image must name the level that its data need.
+    for (raft::Member& member : host_.meta.membership.members)
+      member.feature_level = std::max(member.feature_level, envelope.feature_level);
     if (!keyspace_.checksum().history().differs_from_log) return {};
     return {StatusCode::kCorruption,
             fmt::format("the replayed writes differ from the checksum in entry {}: restore with "

@@ -8,15 +8,18 @@
 #include <utility>
 
 #include "base/fields.h"
+#include "base/log.h"
 #include "base/numbers.h"
 #include "commands/acl/rules.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
+#include "commands/core/feature_level.h"
 #include "commands/core/redact.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
@@ -167,28 +170,31 @@ void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64
   records.Set(kSharedVersionRecord, std::to_string(version));
 }
 
-// Returns `options` with the given settings changed. Skips the settings of newer builds.
+// Returns `options` with the given settings changed. Skips the settings that are newer than
+// `feature_level`, as a build of that level does.
 keyspace::KeyspaceOptions WithSettings(keyspace::KeyspaceOptions options,
-                                       const std::vector<SharedSetting>& settings) {
+                                       const std::vector<SharedSetting>& settings,
+                                       uint64_t feature_level) {
   for (const auto& [name, value] : settings) {
-    if (const keyspace::Setting* const setting = keyspace::FindSetting(name))
+    const keyspace::Setting* const setting = keyspace::FindSetting(name);
+    if (setting != nullptr && setting->feature_level <= feature_level)
       options.*setting->value = value;
   }
   return options;
 }
 
 std::vector<SharedSetting> NonDefaultSettings(const keyspace::KeyspaceOptions& options) {
-  const keyspace::KeyspaceOptions defaults;
   std::vector<SharedSetting> settings;
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    if (defaults.*setting.value != options.*setting.value)
+    if (!setting.IsDefaultIn(options))
       settings.push_back({std::string(setting.name), options.*setting.value});
   }
   return settings;
 }
 
-Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings) {
-  keyspace::KeyspaceOptions wanted = WithSettings(keyspace.options(), settings);
+Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings,
+                       uint64_t feature_level) {
+  keyspace::KeyspaceOptions wanted = WithSettings(keyspace.options(), settings, feature_level);
   wanted.settled = true;
   if (keyspace.ChangeSettings(wanted).ok()) return {};
   // Lowering the number of databases fails while one of the dropped databases still has keys. Retry
@@ -218,7 +224,8 @@ void InstallRecords(Records& records, const std::vector<SharedRecord>& wanted) {
 Status InstallDefinitions(Context& ctx, const SharedState& state) {
   KIWI_ASSIGN_OR_RETURN(std::vector<keyspace::LibraryRef> libraries,
                         CompileLibraries(ctx.keyspace.scripts(), state.libraries));
-  KIWI_RETURN_IF_ERROR(InstallSettings(ctx.keyspace, state.settings));
+  KIWI_RETURN_IF_ERROR(
+      InstallSettings(ctx.keyspace, state.settings, ctx.db.access().feature_level));
   ctx.keyspace.scripts().SetLibraries(std::move(libraries));
   InstallRecords(ctx.keyspace.records(), state.records);
   return {};
@@ -291,7 +298,17 @@ void ChangeUsers(Context& ctx) {
   acl::ApplyUsersCommand(ctx.keyspace.records(), ctx.args, ctx.reply);
 }
 
+void WarnOfUnprotectedKeys(keyspace::Keyspace& keyspace, keyspace::DatabaseSet evictable_before) {
+  for (int db = 0; db < keyspace.databases(); ++db) {
+    if (evictable_before.Contains(db) || !keyspace.options().evictable_databases().Contains(db))
+      continue;
+    if (const uint64_t keys = keyspace::Db(keyspace, db, {}).size(); keys != 0)
+      KIWI_LOG(kWarn, "a database is no longer protected from eviction db={} keys={}", db, keys);
+  }
+}
+
 void ChangeSettings(Context& ctx) {
+  const keyspace::DatabaseSet evictable = ctx.keyspace.options().evictable_databases();
   keyspace::KeyspaceOptions wanted = ctx.keyspace.options();
   wanted.settled = true;
   if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
@@ -300,10 +317,15 @@ void ChangeSettings(Context& ctx) {
     if (setting == nullptr) {
       return ctx.reply.Error("ERR unknown setting '" + std::string(UpToNul(ctx.args[i])) + "'");
     }
+    if (const uint64_t level = ctx.db.access().feature_level; setting->feature_level > level)
+      return ctx.reply.Error(FeatureLevelError(setting->name, setting->feature_level, level));
     if (!IntArg(ctx, ctx.args[i + 1], &(wanted.*setting->value))) return;
   }
+  if (ctx.keyspace.slots().sharded() && !wanted.evictable_databases().all())
+    return ctx.reply.Error("ERR " + std::string(kShardsEvictEverywhere));
   const Status changed = ctx.keyspace.ChangeSettings(wanted);
   if (!changed.ok()) return ctx.reply.Error("ERR " + std::string(changed.message()));
+  WarnOfUnprotectedKeys(ctx.keyspace, evictable);
   ctx.reply.Ok();
 }
 
@@ -507,7 +529,7 @@ std::string EncodeSettings(const keyspace::KeyspaceOptions& options) {
 std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded) {
   const auto settings = kiwi::Decode<std::vector<SharedSetting>>(encoded);
   if (!settings) return std::nullopt;
-  return WithSettings({}, *settings);
+  return WithSettings({}, *settings, keyspace::kNewestFeatureLevel);
 }
 
 void RecordConfiguredSettings(Records& records, const keyspace::KeyspaceOptions& options) {

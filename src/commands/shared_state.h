@@ -78,6 +78,9 @@ inline constexpr std::string_view kConfigCommand = "_config";
 inline constexpr std::string_view kFirstConfigCommand = "_config-first";
 // `_config-record <settings>` calls RecordConfiguredSettings.
 inline constexpr std::string_view kRecordConfigCommand = "_config-record";
+// The reason for refusing to combine shards with protected databases, in either order.
+inline constexpr std::string_view kShardsEvictEverywhere =
+    "shards have only database 0, so maxmemory-evict-databases must be all";
 
 // Returns kFirstConfigCommand with the settings in which `wanted` differs from the defaults.
 std::vector<std::string> MakeFirstConfigCommand(const keyspace::KeyspaceOptions& wanted);

@@ -33,6 +33,7 @@ enum class OptionType : uint8_t {
   kWords,           // any number of values
   kIntegers,        // three integers from min to max, in ascending order
   kEvents,          // letters of kEventClasses
+  kDatabases,       // all, or numbers up to kListedDatabaseMax that commas separate
   kPercentiles,     // numbers from 0 to 100
   kSavePoints,      // pairs of seconds and changes
   kLines,           // text; the option is repeatable, and each occurrence adds a line
@@ -41,7 +42,7 @@ enum class OptionType : uint8_t {
 
 enum OptionFlag : uint16_t {
   kMutable = 1,  // CONFIG SET may change the option.
-  kRedis = 2,    // Redis has the option, so its name is shown without the section.
+  kRedis = 2,    // Redis has the option or its family, so its name is shown without the section.
   kBasic = 4,    // One of the twenty options that most users need; the reference shows them first.
   // The value is hidden in messages, the process list, SLOWLOG and CONFIG GET. The option
   // automatically gets a companion, NAME-file, which reads the secret from a file.
@@ -72,6 +73,9 @@ inline constexpr std::string_view kFromField = "<field>";
 // letter 'A' is shorthand for the first ten.
 inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 
+// A list of databases is stored as a non-negative bit mask, in which 0 stands for all databases.
+inline constexpr int kListedDatabaseMax = 62;
+
 // The client-output-buffer-limit of one class of clients. 0 means no limit.
 struct OutputLimit {
   uint64_t hard_bytes = 0;
@@ -87,7 +91,7 @@ struct OutputLimits {
 
 struct Value {
   std::string text = {};  // The canonical form, which CONFIG GET shows.
-  // The numeric value, the index of an enum's choice, or a bit mask over kEventClasses.
+  // The numeric value, the index of an enum's choice, or a bit mask of event classes or databases.
   int64_t number = 0;
   std::vector<std::string> words = {};  // For the types with several words or lines.
   OutputLimits limits = {};             // For kOutputLimits.

@@ -120,6 +120,29 @@ Result<Value> ParseChoices(const OptionSpec& row, std::span<const std::string> w
   return Bad("argument(s) must be one of the following: " + ListChoices(row));
 }
 
+Value DatabasesValue(int64_t mask) {
+  std::vector<int> listed;
+  for (int db = 0; db <= kListedDatabaseMax; ++db) {
+    if ((mask >> db & 1) != 0) listed.push_back(db);
+  }
+  return {.text = listed.empty() ? "all" : fmt::to_string(fmt::join(listed, ",")), .number = mask};
+}
+
+Result<Value> ParseDatabases(const std::string& word) {
+  if (AsciiLower(word) == "all") return DatabasesValue(0);
+  int64_t mask = 0;
+  std::istringstream list(word + ",");
+  for (std::string item; std::getline(list, item, ',');) {
+    uint64_t db = 0;
+    if (!ParseUint64(item, &db) || db > kListedDatabaseMax) {
+      return Bad(fmt::format("argument must be 'all' or a list such as 1,2 of numbers up to {}",
+                             kListedDatabaseMax));
+    }
+    mask |= int64_t{1} << db;
+  }
+  return DatabasesValue(mask);
+}
+
 Result<Value> ParseEvents(const std::string& word) {
   constexpr std::string_view kAll = kEventClasses.substr(0, 10);
   constexpr std::string_view kOthers = kEventClasses.substr(10);
@@ -299,6 +322,8 @@ Result<Value> ParseByType(const OptionSpec& row, std::span<const std::string> wo
       return ParseChoices(row, words);
     case OptionType::kEvents:
       return ParseEvents(word);
+    case OptionType::kDatabases:
+      return ParseDatabases(word);
     default:
       if (word.size() > kMaxStringBytes) {
         return Bad(fmt::format("argument must have at most {} bytes", kMaxStringBytes));
@@ -492,6 +517,8 @@ std::string DescribeAllowed(const OptionSpec& row) {
       return fmt::format("3 ascending integers from {} to {}", row.min, row.max);
     case OptionType::kEvents:
       return "letters from Ag$lshzxeKEtmdnocaSTIV";
+    case OptionType::kDatabases:
+      return fmt::format("all, or comma-separated numbers up to {}", kListedDatabaseMax);
     case OptionType::kPercentiles:
       return "numbers from 0 to 100";
     case OptionType::kSavePoints:
@@ -567,6 +594,7 @@ Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {
     }
     return ParseEvents(letters);
   }
+  if (row.type == OptionType::kDatabases) return DatabasesValue(number);
   if (row.type == OptionType::kBool)
     return ParseValueText(row, number != 0 ? "yes" : "no", /*verbatim=*/true, {});
   if (row.type == OptionType::kEnum) {

@@ -37,8 +37,10 @@ bool KeepsLog(const Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
 
-raft::Payload EncodeCommands(const std::vector<std::vector<std::string>>& commands,
-                             uint64_t feature_level) {
+}  // namespace
+
+raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands,
+                               uint64_t feature_level) {
   if (commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
   raft::AppendEnvelope({.feature_level = feature_level, .time = {}}, data.get());
@@ -47,12 +49,6 @@ raft::Payload EncodeCommands(const std::vector<std::vector<std::string>>& comman
                         data.get());
   }
   return data;
-}
-
-}  // namespace
-
-raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands) {
-  return EncodeCommands(commands, raft::kBaseFeatureLevel);
 }
 
 // --- Opening ---
@@ -481,7 +477,7 @@ Status DataDir::BeginGeneration() {
   const std::vector<raft::Entry> first = {
       {.term = initial_.hard_state.term + 1,
        .index = log_->LastIndex() + 1,
-       .data = EncodeCommands(token.commands, token.membership.FeatureLevel())}};
+       .data = EncodeFirstEntry(token.commands, token.membership.FeatureLevel())}};
   raft::Membership membership = token.membership;
   // Give the membership the index of the generation's first entry. Snapshots older than the
   // membership's index are never sent, so every node that can become leader will have that entry.

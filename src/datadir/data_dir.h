@@ -52,7 +52,8 @@ namespace kiwi::datadir {
 
 // Encodes commands as the first log entry of a generation or a term. The entry has no timestamp,
 // because earlier entries that are not applied yet may still change the replicated clock's offset.
-raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands);
+raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands,
+                               uint64_t feature_level);
 
 // The state that DataDir::Open has loaded, from which the Raft node starts.
 struct LoadedState {

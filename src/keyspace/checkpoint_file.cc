@@ -33,7 +33,9 @@ std::string EncodeMeta(const StoredMeta& meta) {
   PutFixed(&out, kCheckpointFormatVersion);
   PutFixed(&out, meta.id);
   std::vector<StoredSetting> settings;
-  for (const Setting& s : kSettings) settings.push_back({s.name, meta.options.*s.value});
+  for (const Setting& s : kSettings) {
+    if (!s.IsOmittedFrom(meta.options)) settings.push_back({s.name, meta.options.*s.value});
+  }
   return out + Encode(settings) + Encode(meta);
 }
 
@@ -52,8 +54,7 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that was introduced after the checkpoint was written is missing from this list, and
-  // keeps its default.
+  // A setting that is missing from this list keeps its default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {

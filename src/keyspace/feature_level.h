@@ -7,8 +7,9 @@
 
 namespace kiwi::keyspace {
 
-// Equal to raft::kBaseFeatureLevel until a release changes a result. That release names its level
-// here.
-inline constexpr uint64_t kNewestFeatureLevel = 2;
+// Version 0.11 has raft::kBaseFeatureLevel. Each later release names one level for all its changes.
+inline constexpr uint64_t kLevelOfVersion12 = 3;
+
+inline constexpr uint64_t kNewestFeatureLevel = kLevelOfVersion12;
 
 }  // namespace kiwi::keyspace

@@ -294,24 +294,24 @@ namespace {
 
 // Counts the keys that may be evicted. Keys in slots that this shard does not serve belong to a
 // migration, and are left out.
-uint64_t EvictableKeys(Keyspace::Impl& impl, int db, int stripe, bool expiring) {
-  const DbStripe* const keys = impl.FindStripe(db, stripe);
+uint64_t EvictableKeys(Keyspace::Impl& impl, int db, int stripe, bool expiring, DatabaseSet among) {
+  const DbStripe* const keys = among.Contains(db) ? impl.FindStripe(db, stripe) : nullptr;
   return keys == nullptr ? 0 : keys->Count(expiring, impl.slots.unserved(stripe));
 }
 
 }  // namespace
 
-uint64_t Keyspace::CountKeys(int stripe, bool expiring) const {
+uint64_t Keyspace::CountKeys(int stripe, bool expiring, DatabaseSet among) const {
   uint64_t total = 0;
   const int count = databases();
-  for (int db = 0; db < count; ++db) total += EvictableKeys(*impl_, db, stripe, expiring);
+  for (int db = 0; db < count; ++db) total += EvictableKeys(*impl_, db, stripe, expiring, among);
   return total;
 }
 
 void Keyspace::SampleKeys(int stripe, size_t count, bool expiring, Random& random,
-                          FunctionRef<void(int db, const Object&)> visit) const {
-  const auto keys = [&](int db) { return EvictableKeys(*impl_, db, stripe, expiring); };
-  const uint64_t total = CountKeys(stripe, expiring);
+                          FunctionRef<void(int db, const Object&)> visit, DatabaseSet among) const {
+  const auto keys = [&](int db) { return EvictableKeys(*impl_, db, stripe, expiring, among); };
+  const uint64_t total = CountKeys(stripe, expiring, among);
   if (total == 0) return;
   int db = 0;
   for (uint64_t rank = random.Below(total); rank >= keys(db); ++db) rank -= keys(db);

@@ -259,11 +259,11 @@ class Keyspace {
   void CollectExpired(int stripe, int64_t now_ms, size_t limit, std::vector<ExpiredKey>* out) const;
 
   // Returns the number of keys from which SampleKeys picks. The caller holds the stripe.
-  uint64_t CountKeys(int stripe, bool expiring) const;
+  uint64_t CountKeys(int stripe, bool expiring, DatabaseSet among = {}) const;
   // Visits about `count` random keys of the stripe, as candidates for eviction. If `expiring` is
   // true, picks only keys with a time to live. The caller must hold the stripe's lock.
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
-                  FunctionRef<void(int db, const Object&)> visit) const;
+                  FunctionRef<void(int db, const Object&)> visit, DatabaseSet among = {}) const;
 
   // Returns the memory of all objects and tables. Thread-safe.
   uint64_t memory_bytes() const;

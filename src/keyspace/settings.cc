@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "keyspace/feature_level.h"
+
 namespace kiwi::keyspace {
 namespace {
 namespace rows {
@@ -74,6 +76,12 @@ constexpr Setting kAll[] = {
           "the least recently modified (lrm), random keys, or those that expire soonest (ttl). "
           "noeviction refuses writes instead. With storage.backend memory, the default is "
           "allkeys-lrfu. Equal on all nodes.")},
+    {&KeyspaceOptions::maxmemory_evict_databases,
+     Row(OptionType::kDatabases, "storage.maxmemory-evict-databases", {}, kFromField,
+         kRedis | kMutable,
+         "Databases from which maxmemory-policy evicts, such as 1,2. The others never lose a key "
+         "to eviction. Cluster mode accepts only all. Equal on all nodes."),
+     kLevelOfVersion12},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
          "Number of keys sampled for each eviction. Higher values are more accurate but use more "
@@ -122,6 +130,25 @@ config::Rows SettingRows(KeyspaceOptions& options) {
   for (const Setting& setting : kSettings)
     all.emplace_back(setting.row).field = &(options.*setting.value);
   return all;
+}
+
+uint64_t RequiredFeatureLevel(const KeyspaceOptions& options) {
+  uint64_t level = 0;
+  for (const Setting& setting : kSettings) {
+    if (!setting.IsDefaultIn(options)) level = std::max(level, setting.feature_level);
+  }
+  return level;
+}
+
+KeyspaceOptions InitialSettings(const KeyspaceOptions& configured, uint64_t feature_level) {
+  const KeyspaceOptions defaults;
+  KeyspaceOptions initial = configured;
+  for (const Setting& setting : kSettings) {
+    if (setting.feature_level > feature_level) initial.*setting.value = defaults.*setting.value;
+  }
+  if (initial.maxmemory_evict_databases != configured.maxmemory_evict_databases)
+    initial.maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);
+  return initial;
 }
 
 }  // namespace kiwi::keyspace

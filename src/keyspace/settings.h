@@ -3,7 +3,8 @@
 // checkpoints, and are equal on all nodes at each log index.
 //
 // Handlers cannot see any other part of the configuration. To let a write handler read an option,
-// add a field here and a row in settings.cc.
+// add a field here and a row in settings.cc. A new row names the feature level of its release, and
+// its default must give the earlier behaviour: below that level, the setting keeps its default.
 #pragma once
 
 #include <cstdint>
@@ -61,6 +62,16 @@ constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.f
 inline constexpr int64_t kSubkeyChannels =
     EventClass('S') | EventClass('T') | EventClass('I') | EventClass('V');
 
+// A set of databases, as an option of the type config::OptionType::kDatabases gives it.
+struct DatabaseSet {
+  int64_t mask = 0;  // Bit i stands for database i; 0: all databases.
+
+  constexpr bool all() const { return mask == 0; }
+  constexpr bool Contains(int db) const {
+    return all() || (db <= config::kListedDatabaseMax && (mask >> db & 1) != 0);
+  }
+};
+
 struct KeyspaceOptions {
   int64_t databases = 16;
   uint64_t hash_seed = 0;  // replicated; chosen at random when the cluster is created
@@ -82,6 +93,7 @@ struct KeyspaceOptions {
   int64_t stream_idmp_maxsize = 100;
   int64_t maxmemory = 0;  // 0: no limit
   int64_t maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);
+  int64_t maxmemory_evict_databases = 0;  // DatabaseSet::mask
   int64_t maxmemory_samples = 5;
   int64_t lfu_log_factor = 10;
   int64_t lfu_decay_time = 1;
@@ -96,20 +108,38 @@ struct KeyspaceOptions {
   bool settled = true;
 
   EvictionPolicy eviction_policy() const { return static_cast<EvictionPolicy>(maxmemory_policy); }
+  // The other databases are protected: they never lose a key to eviction.
+  DatabaseSet evictable_databases() const { return {maxmemory_evict_databases}; }
   FrequencyScale frequency_scale() const {
     return {.log_factor = lfu_log_factor, .decay_minutes = lfu_decay_time};
   }
 };
 
 struct Setting {
-  constexpr Setting(int64_t KeyspaceOptions::* field, const config::OptionSpec& option)
-      : name(option.shown_name()), value(field), min(option.min), max(option.max), row(option) {}
+  constexpr Setting(int64_t KeyspaceOptions::* field, const config::OptionSpec& option,
+                    uint64_t level = 0)
+      : name(option.shown_name()),
+        value(field),
+        min(option.min),
+        max(option.max),
+        row(option),
+        feature_level(level) {}
+
+  bool IsDefaultIn(const KeyspaceOptions& options) const {
+    return options.*value == KeyspaceOptions().*value;
+  }
+  // Returns true if checkpoints and digests must leave the setting out, so that they equal those of
+  // a build that lacks it.
+  bool IsOmittedFrom(const KeyspaceOptions& options) const {
+    return feature_level != 0 && IsDefaultIn(options);
+  }
 
   std::string_view name;
   int64_t KeyspaceOptions::* value;
   int64_t min;
   int64_t max;
   config::OptionSpec row;
+  uint64_t feature_level;  // Lowest cluster level that has the setting; 0: any.
 };
 
 extern const std::span<const Setting> kSettings;
@@ -117,5 +147,11 @@ extern const std::span<const Setting> kSettings;
 // Returns null for an unknown name.
 const Setting* FindSetting(std::string_view name);
 config::Rows SettingRows(KeyspaceOptions& options);
+
+// Returns the lowest feature level at which a cluster can have these settings; 0: any.
+uint64_t RequiredFeatureLevel(const KeyspaceOptions& options);
+// Returns the settings with which a new cluster at `feature_level` starts. Newer settings keep
+// their defaults, and the eviction policy does not take effect without its list of databases.
+KeyspaceOptions InitialSettings(const KeyspaceOptions& configured, uint64_t feature_level);
 
 }  // namespace kiwi::keyspace

@@ -34,7 +34,7 @@ metrics::Sections SelectSections(Args names) {
 void Info(Context& ctx) {
   const metrics::Sections sections = SelectSections(ctx.args.subspan(1));
   const std::string text =
-      ctx.server->statistics->Collect(sections, UsesTls(ctx.session)).InfoText();
+      ctx.server->statistics->Collect(sections, UsesTls(ctx.session), ctx.db.index()).InfoText();
   // Look at the text, because the role may have changed again since it was collected.
   if (ctx.session != nullptr && (sections & metrics::kInfoReplication) != 0) {
     const bool primary = text.find("\nrole:master") != std::string::npos;

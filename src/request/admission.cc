@@ -8,6 +8,7 @@
 
 #include "base/clock.h"
 #include "commands/core/cluster_mode.h"
+#include "commands/core/feature_level.h"
 #include "commands/core/once_call.h"
 #include "commands/scripting/lua/watch.h"
 #include "keyspace/event_rules.h"
@@ -441,11 +442,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     // The level is replicated state, so only a node that has caught up may refuse the command.
     if (!gate_->open()) return reject(gate_->Error());
     if (const std::optional<Step> step = AdmitRead(batch, request)) return step;
-    if (const uint64_t level = node_->feature_level(); wanted > level) {
-      return reject("ERR '" + command.full_name + "' needs feature level " +
-                    std::to_string(wanted) + ", and the cluster is at " + std::to_string(level) +
-                    " until all of its nodes run a version that supports it");
-    }
+    if (const uint64_t level = node_->feature_level(); wanted > level)
+      return reject(commands::FeatureLevelError(command.full_name, wanted, level));
   }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
   if (redirect_ != nullptr) {

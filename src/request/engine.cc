@@ -104,9 +104,7 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
       node.last_run.bound = raft::kNoBound;
   }
   node.core.random_seed = EntropySeed();
-  node.core.term_entry = [this] {
-    return keyspace_->settled() ? nullptr : datadir::EncodeFirstEntry(first_commands_);
-  };
+  node.core.term_entry = [this] { return keyspace_->settled() ? nullptr : first_entry_; };
   node.core.log_maybe_truncated = disk_->loss_marked();
   node.core.vote_maybe_lost = loaded.vote_maybe_lost;
   raft::DurableLog* const log = &disk_->log();
@@ -178,6 +176,11 @@ Status Engine::ResealUsers() {
   if (scrubber_) return scrubber_->ResealSummary();
   return disk_->log_on_disk() ? Status(StatusCode::kAborted, "the server is shutting down")
                               : Status();
+}
+
+void Engine::SetFirstCommands(const std::vector<std::vector<std::string>>& commands,
+                              uint64_t feature_level) {
+  first_entry_ = datadir::EncodeFirstEntry(commands, feature_level);
 }
 
 void Engine::Close() {

@@ -60,9 +60,8 @@ class Engine {
   // Sets the commands that this node logs first if it becomes leader while the keyspace is not yet
   // settled (see KeyspaceOptions::settled). The commands must have no effect on a settled keyspace.
   // Call this before the node starts.
-  void SetFirstCommands(std::vector<std::vector<std::string>> commands) {
-    first_commands_ = std::move(commands);
-  }
+  void SetFirstCommands(const std::vector<std::vector<std::string>>& commands,
+                        uint64_t feature_level);
 
   // Returns the newest ACL users that this node knows, encoded as the answer to
   // identity::kReadUsers. May block.
@@ -119,7 +118,7 @@ class Engine {
   std::unique_ptr<keyspace::Checkpointer> checkpointer_;
   std::unique_ptr<datadir::SnapshotKeeper> snapshots_;
   std::unique_ptr<Applier> applier_;
-  std::vector<std::vector<std::string>> first_commands_;
+  raft::Payload first_entry_;
   std::unique_ptr<raft::Node> node_;
   std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
   Mutex scrubber_mu_;  // Keeps StopScrubber from destroying the scrubber during ResealUsers.

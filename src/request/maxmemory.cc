@@ -194,7 +194,10 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   uint64_t total = 0;
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
-    if (lock.held()) total += keyspace_->CountKeys(stripe, IsVolatile(policy));
+    if (lock.held()) {
+      total += keyspace_->CountKeys(stripe, IsVolatile(policy),
+                                    keyspace_->options().evictable_databases());
+    }
     totals[static_cast<size_t>(stripe)] = total;
   }
   return totals;
@@ -225,7 +228,8 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
           sample.push_back({ScoreOf(object, options, now_s), object.memory_bytes(), db,
                             names.size(), object.key().size()});
           names.append(object.key());
-        });
+        },
+        options.evictable_databases());
   }
   names_ = std::move(names);
   return sample;

@@ -250,7 +250,8 @@ ServerOptions MakeServerOptions(const Config& config) {
   datadir::DataDirOptions& engine = options.engine = config.Read(datadir::DataDirRows);
   engine.self = SelfOf(options.member, options.ports);
   engine.boot_id = config.Read(FaultRows).boot_id;
-  engine.keyspace = config.Read(keyspace::SettingRows);
+  engine.keyspace =
+      keyspace::InitialSettings(config.Read(keyspace::SettingRows), engine.self.feature_level);
   engine.node = config.Read(raft::NodeRows);
   engine.node.core.id = options.audit.node_id = engine.self.id;
   engine.node.feature_level = engine.self.feature_level;
@@ -442,6 +443,10 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
   const auto read = [values](auto rows_of) { return config::ReadValues(rows_of, values); };
   const membership::MemberOptions member = read(membership::MemberRows);
   std::vector<Conflict> conflicts = membership::FindConflicts(member);
+  if (member.cluster_enabled && !read(keyspace::SettingRows).evictable_databases().all()) {
+    conflicts.push_back({"maxmemory-evict-databases", "cluster mode has only database 0", "all",
+                         "cluster-enabled"});
+  }
   std::ranges::move(FindTlsConflicts(values), std::back_inserter(conflicts));
   for (const std::optional<Conflict>& conflict : {
            raft::FindConflict(read(raft::TimeoutRows)),

@@ -247,6 +247,11 @@ void LogCacheMode(const config::Config& config) {
            config.GetNumber("maxmemory"), config.GetText("maxmemory-policy"));
   if (!config.Configured("maxmemory"))
     KIWI_LOG(kWarn, "no container limits the memory of this cache, so set maxmemory");
+  if (config.GetNumber("maxmemory-evict-databases") != 0) {
+    KIWI_LOG(kWarn,
+             "in the cache mode, a quorum loss also empties the databases that "
+             "maxmemory-evict-databases protects");
+  }
 }
 
 // Returns `errors`, followed by all other errors that can be found without starting. `config` is

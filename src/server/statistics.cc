@@ -153,7 +153,13 @@ void AddSettingsStats(Components& parts, metrics::Report& out) {
   if (const metrics::Rows rows(out, metrics::kInfoMemory); rows) {
     const keyspace::Setting& policy = *keyspace::FindSetting("maxmemory-policy");
     const int64_t in_force = parts.engine->keyspace().Get(policy.value);
-    rows.Field("maxmemory_policy", config::ParseNumber(policy.row, in_force)->text);
+    // BullMQ and Sidekiq read this field to learn whether their keys are safe.
+    const keyspace::DatabaseSet evictable{
+        parts.engine->keyspace().Get(&keyspace::KeyspaceOptions::maxmemory_evict_databases)};
+    const std::optional<int> db = out.db();
+    rows.Field("maxmemory_policy", db && !evictable.Contains(*db)
+                                       ? "noeviction"
+                                       : config::ParseNumber(policy.row, in_force)->text);
   }
   metrics::Rows(out, metrics::kPageOverview)
       .Gauge({"kiwi_overview_faults_enabled", "1 if fault.enabled is set."},

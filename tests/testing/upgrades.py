@@ -8,7 +8,8 @@ from testing.resp import info
 from testing.wait import wait_until
 
 HOLD = "raft.feature-level-max"
-LEVEL = 2  # The level of kiwi-server.
+BASE_LEVEL = 2  # The level of version 0.11.
+LEVEL = 3  # The level of kiwi-server.
 
 
 def next_build():

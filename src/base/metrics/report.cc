@@ -77,8 +77,8 @@ std::string Value::ToString() const {
 
 // --- Report ---
 
-Report::Report(Sections wanted, bool tls)
-    : wanted_(wanted), tls_(tls), fields_(kSectionTitles.size()) {}
+Report::Report(Sections wanted, bool tls, std::optional<int> db)
+    : wanted_(wanted), tls_(tls), db_(db), fields_(kSectionTitles.size()) {}
 Report::Report(Report&& other) noexcept = default;
 Report::~Report() = default;
 
@@ -246,8 +246,8 @@ void Rows::AddFamily(Kind kind, const Metric& metric, Getter get) const {
 
 // --- Registry ---
 
-Report Registry::Collect(Sections wanted, bool tls) const {
-  Report report(wanted, tls);
+Report Registry::Collect(Sections wanted, bool tls, std::optional<int> db) const {
+  Report report(wanted, tls, db);
   {
     MutexLock lock(mu_);
     report.baselines_ = baselines_;

@@ -20,6 +20,7 @@
 #include <initializer_list>
 #include <map>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -133,13 +134,15 @@ using Baselines = std::map<std::string, uint64_t, std::less<>>;
 // Not thread-safe.
 class Report {
  public:
-  // If `tls` is set, addresses in the report use the nodes' TLS ports.
-  explicit Report(Sections wanted, bool tls = false);
+  // If `tls` is set, addresses in the report use the nodes' TLS ports. `db` is the database that
+  // the reader has selected, if the reader is a client.
+  explicit Report(Sections wanted, bool tls = false, std::optional<int> db = std::nullopt);
   Report(Report&& other) noexcept;
   ~Report();
 
   bool Wants(Sections any) const { return (wanted_ & any) != 0; }
   bool tls() const { return tls_; }
+  std::optional<int> db() const { return db_; }
 
   // Returns the fields of an INFO section, in the order of their rows.
   const std::vector<Field>& fields(Section section) const;
@@ -156,6 +159,7 @@ class Report {
 
   const Sections wanted_;
   const bool tls_;
+  const std::optional<int> db_;
   std::vector<std::vector<Field>> fields_;  // Indexed by the position of the Section's bit.
   std::vector<prometheus::MetricFamily> families_;
   std::shared_ptr<const Baselines> baselines_;  // Null before the first CONFIG RESETSTAT.
@@ -251,7 +255,8 @@ class Registry {
   // `add_stats` adds the rows of all features. Several threads may call it at once.
   explicit Registry(std::function<void(Report&)> add_stats) : add_stats_(std::move(add_stats)) {}
 
-  Report Collect(Sections wanted, bool tls = false) const KIWI_EXCLUDES(mu_);
+  Report Collect(Sections wanted, bool tls = false, std::optional<int> db = std::nullopt) const
+      KIWI_EXCLUDES(mu_);
   // Restarts the Resettable fields at 0.
   void Reset() KIWI_EXCLUDES(mu_);
 

@@ -98,15 +98,24 @@ struct ClusterConfig::SettingsView {
   KeyspaceOptions in_force;
   // The values on which the voters last agreed. Absent until the first leader has recorded them.
   std::optional<KeyspaceOptions> agreed;
+  uint64_t feature_level = 0;
   bool decides = false;  // False on every shard but the first.
   // Has nullopt for a voter that is not connected.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
 
+  bool AwaitsFeatureLevel() const { return RequiredFeatureLevel(configured) > feature_level; }
+  // Two nodes agree on how to evict only if they protect the same databases.
+  bool Agrees(const KeyspaceOptions& other, const Setting& setting) const {
+    const bool evicts = setting.value == &KeyspaceOptions::maxmemory ||
+                        setting.value == &KeyspaceOptions::maxmemory_policy;
+    return other.*setting.value == configured.*setting.value &&
+           (!evicts || other.maxmemory_evict_databases == configured.maxmemory_evict_databases);
+  }
   // Returns the voters that are not known to have this node's value of the setting.
   std::vector<raft::NodeId> Disagreeing(const Setting& setting) const {
     std::vector<raft::NodeId> ids;
     for (const auto& [id, settings] : voters) {
-      if (!settings || settings->now.*setting.value != configured.*setting.value) ids.push_back(id);
+      if (!settings || !Agrees(settings->now, setting)) ids.push_back(id);
     }
     return ids;
   }
@@ -174,31 +183,34 @@ void ClusterConfig::Bind() {
 }
 
 Status ClusterConfig::Prepare() {
-  std::vector first = {commands::MakeFirstConfigCommand(started_with_), FirstUsersCommand()};
+  KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, engine_.disk().log().GetInitialState());
+  const uint64_t level = initial.membership.FeatureLevel();
+  std::vector first = {
+      commands::MakeFirstConfigCommand(keyspace::InitialSettings(started_with_, level)),
+      FirstUsersCommand()};
   if (auto known = configured_users_.MakeKnownFileCommand(); !known.empty())
     first.push_back(std::move(known));
-  engine_.SetFirstCommands(std::move(first));
-  return PresumeNewestUsers();
+  engine_.SetFirstCommands(first, level);
+  return PresumeNewestUsers(initial.membership);
 }
 
 std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
   return acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_users_.table());
 }
 
-Status ClusterConfig::PresumeNewestUsers() {
+Status ClusterConfig::PresumeNewestUsers(const raft::Membership& membership) {
   if (!engine_.disk().surviving_records().Freeze().empty()) {
     users_.Presume(engine_.disk().surviving_records());
     return {};
   }
   keyspace::Records newest;
   const raft::LogReader& log = engine_.disk().log();
-  KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
   // Scan the log for ACL user changes. A sole voter can skip this, because it refuses all
   // commands that need a permission until it has applied the whole log, unless a record stops it.
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
-  if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
+  if (membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.names_record()) {
     const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
     if (!read.ok())
@@ -329,6 +341,7 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
   }
   view.configured = ReadConfiguredSettings();
   const raft::Membership membership = engine_.node().membership();
+  view.feature_level = engine_.node().feature_level();
   view.decides = membership.shard == 1;
   std::map<raft::NodeId, std::string> received;
   if (exchange_ != nullptr) received = exchange_->received();
@@ -341,7 +354,7 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
 
 std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
     const SettingsView& view) const {
-  if (!view.decides) return std::nullopt;
+  if (!view.decides || view.AwaitsFeatureLevel()) return std::nullopt;
   // Without a record, a value in force may stem from a CONFIG SET, so no configured value is new.
   if (!view.agreed)
     return SettingsChange{.write = {},
@@ -454,6 +467,11 @@ std::string ClusterConfig::Describe(const SettingsView& view) const {
                       fmt::join(ids, ", "), ids.size() == 1 ? "runs" : "run");
     }
     clauses.push_back(std::move(clause));
+  }
+  if (view.AwaitsFeatureLevel()) {
+    clauses.push_back(
+        fmt::format("the configuration waits for feature level {}, and the cluster is at {}",
+                    RequiredFeatureLevel(view.configured), view.feature_level));
   }
   return fmt::to_string(fmt::join(clauses, "; "));
 }

@@ -7,6 +7,7 @@
 //   it differs from the one on which the voters last agreed, which the keyspace records. So a
 //   restart with an unchanged file does not undo a CONFIG SET. The rule also holds for a single
 //   node. In a sharded cluster, the voters of the first shard decide (docs/decisions/077).
+// - While one configured setting needs a higher feature level, all new values wait for that level.
 // - Only commands change the users. If members applied the users in their files, starting one with
 //   an old file would revive revoked users. A node without peers does apply its users at every
 //   start. In a sharded cluster, even a shard's only node counts as having peers.
@@ -32,6 +33,7 @@
 #include "commands/core/command.h"
 #include "config/config.h"
 #include "keyspace/settings.h"
+#include "raft/core/types.h"
 #include "raft/node/read_queue.h"
 
 namespace kiwi::request {
@@ -86,7 +88,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   // Chooses the ACL users against which clients authenticate until the node has caught up: the
   // newest ones in the log or, if there are none, the configured ones. A node under repair keeps
   // its previous users.
-  Status PresumeNewestUsers();
+  Status PresumeNewestUsers(const raft::Membership& membership);
   void ApplyUsers();
   void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe

@@ -16,6 +16,7 @@
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
+#include "commands/shared_state.h"
 #include "keyspace/event_rules.h"
 
 namespace kiwi::commands {
@@ -98,6 +99,9 @@ void ChangeDirectory(Context& ctx) {
       if (keyspace::Db(ctx.keyspace, db, {}).size() == 0) continue;
       return {StatusCode::kInvalidArgument,
               "this cluster has keys outside of database 0, which shards do not serve"};
+    }
+    if (!state.sharded() && !ctx.keyspace.options().evictable_databases().all()) {
+      return {StatusCode::kInvalidArgument, std::string(kShardsEvictEverywhere)};
     }
     for (const keyspace::EventRule& rule : keyspace::ReadEventRules(ctx.keyspace.records())) {
       if (state.sharded() || rule.StaysInSlot()) continue;

@@ -4,11 +4,20 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
+#include <string_view>
 
 namespace kiwi::commands {
 
 // Returns the highest feature level that this build supports. Defined in a source file of its own,
 // so that the rolling upgrade test can link a replacement (tests/integration/next_build.cc).
 uint64_t SupportedFeatureLevel();
+
+// Returns the error reply for the command or setting `name` in a cluster whose level is too low.
+inline std::string FeatureLevelError(std::string_view name, uint64_t needed, uint64_t level) {
+  return "ERR '" + std::string(name) + "' needs feature level " + std::to_string(needed) +
+         ", and the cluster is at " + std::to_string(level) +
+         " until all of its nodes run a version that supports it";
+}
 
 }  // namespace kiwi::commands

@@ -91,8 +91,11 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
 }
 
 void Evict(Context& ctx) {
-  // A node may have chosen the keys before it applied the start of the import.
-  if (ctx.keyspace.import_id() != 0) return ctx.reply.Integer(0);
+  // A node may have chosen the keys before it applied the start of the import, or the setting that
+  // protects this database.
+  if (ctx.keyspace.import_id() != 0 ||
+      !ctx.keyspace.options().evictable_databases().Contains(ctx.db.index()))
+    return ctx.reply.Integer(0);
   if (const keyspace::Object* const victim = ctx.db.FindNoTouch(ctx.args.back())) {
     ctx.keyspace.first_reads().NoteVictim(
         victim->access().IdleSeconds(static_cast<uint32_t>(ctx.db.access().now_ms / 1000)));

@@ -28,6 +28,8 @@ constexpr std::string_view kUncopiedSettings[] = {"maxmemory",
                                                   "busy-reply-threshold",
                                                   "min-replicas-to-write"};
 
+constexpr char kEvictDatabases[] = "maxmemory-evict-databases";
+
 using SettingValues = std::map<std::string, std::string>;
 
 // Leaves out the settings that the server lacks or hides.
@@ -105,14 +107,16 @@ Status ImportPlan::PlanSettings(const std::string& info) {
     theirs.try_emplace("maxmemory-policy", policy);
     theirs.try_emplace("maxmemory", InfoField(info, "maxmemory"));
   }
+  if (!ours.empty()) ours.try_emplace(kEvictDatabases, "all");  // Version 0.11 lacks the setting.
   bool differs = false;
   for (const auto& [name, value] : theirs) {
     if (!ours.contains(name) || ours[name] == value) continue;
     differs = true;
     // Without a limit, the source's noeviction decides nothing. It would turn a cache into a store.
     const bool unused = value == "noeviction" && InfoNumber(info, "maxmemory") == 0;
-    const bool copies =
-        !options_.skip_settings && !unused && std::ranges::count(kUncopiedSettings, name) == 0;
+    const bool unprotects = name == kEvictDatabases && ours[name] != "all";
+    const bool copies = !options_.skip_settings && !unused && !unprotects &&
+                        std::ranges::count(kUncopiedSettings, name) == 0;
     if (copies) settings_[name] = value;
     report_->Plan("setting",
                   fmt::format(R"({} is "{}" on the source and "{}" in Kiwi, and is {})", name,
@@ -125,6 +129,12 @@ Status ImportPlan::PlanSettings(const std::string& info) {
 Status ImportPlan::CopySettings() {
   for (const auto& [name, value] : settings_) {
     KIWI_ASSIGN_OR_RETURN(const client::Value reply, kiwi_->Ask(0, {"CONFIG", "SET", name, value}));
+    // The list sorts before the policy, which would otherwise evict the source's protected keys.
+    if (reply.error && name == kEvictDatabases) {
+      return {StatusCode::kInvalidArgument, "Kiwi refuses the source's " + name + " (" +
+                                                reply.text +
+                                                "); --skip-settings imports without it"};
+    }
     if (reply.error) report_->Warn("the setting " + name + " is not copied: " + reply.text);
   }
   return {};

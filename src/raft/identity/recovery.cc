@@ -5,6 +5,7 @@
 #include <tuple>
 
 #include "base/check.h"
+#include "raft/core/confchange.h"
 #include "raft/identity/admission.h"
 
 namespace kiwi::identity {
@@ -248,8 +249,13 @@ Result<RecoveryPlan> PlanRecovery(const RecoveryRequest& request, std::span<cons
   KIWI_ASSIGN_OR_RETURN(const raft::Membership group, NewestMembership(nodes, request.group));
   RecoveryPlan plan{.ended = group.generation};
   KIWI_ASSIGN_OR_RETURN(plan.initial_members, ChooseInitialMembers(request, nodes, group));
-  for (const Surveyed& node : plan.initial_members)
+  // The data or the settings carry over, so the feature level must not fall. A backup has its own.
+  const uint64_t level = request.source == Source::kFile ? 0 : group.FeatureLevel();
+  for (const Surveyed& node : plan.initial_members) {
+    KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(level, node.view->self.feature_level)
+                             .WithContext(node.address.ToString()));
     plan.ended = std::max(plan.ended, node.view->fenced_by);
+  }
 
   JoinToken& record = plan.record;
   record.membership.cluster_id = group.cluster_id != 0 ? group.cluster_id : NewId(entropy);

@@ -1,25 +1,28 @@
 """Rolling upgrades and their way back, with two builds that are one feature level apart."""
 import re
+import shutil
 import signal
 import subprocess
 
 from testing import paths
 from testing.cluster import STEADY, wait_equal
-from testing.ctl import ctl, ctl_command, succeeded
+from testing.ctl import ctl, ctl_command, succeeded, try_recover
 from testing.documents import pattern
 from testing.mixed_load import MixedLoad
 from testing.resp import RespError, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import Server
 from testing.shards import Shards, await_migration, migrate_command
-from testing.upgrades import HOLD, LEVEL, feature_level, next_build, restart_with, supported_level
+from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, feature_level, next_build, restart_with, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
 
 
 def steps_of(section):
-    return [step for step in Page(GUIDE.read_text()).steps if step[0] == section]
+    """The guide upgrades from the last release, and these tests from this build."""
+    text = re.sub(rf"(level\S*?(:| = )){LEVEL - 1}\b", rf"\g<1>{LEVEL}", GUIDE.read_text())
+    return [step for step in Page(text).steps if step[0] == section]
 
 
 def too_new(level):
@@ -148,6 +151,20 @@ def test_an_older_build_refuses_a_backup_of_a_higher_level(node, tmp_path):
     assert too_new(level) in older.refused_start()
 
 
+def test_a_recovery_does_not_lower_the_level(cluster):
+    survivor, older, lost = cluster.servers
+    ok(survivor.command("SET", "a", 1))
+    for node in (older, lost):
+        node.kill()
+    shutil.rmtree(older.folder)
+    older.args[HOLD] = BASE_LEVEL
+    older.start(wait=False)
+    wait_until("the older node answers", older.status)
+    refused = try_recover([survivor, older], "--yes")
+    assert refused.returncode != 0 and too_new(BASE_LEVEL) in refused.stderr, refused
+    assert feature_level(survivor) == LEVEL
+
+
 def test_new_nodes_start_at_the_level_of_their_build(node, start_cluster):
     assert feature_level(node) == supported_level(node) == LEVEL
     for server in start_cluster(STEADY, binary=next_build()).servers:
@@ -155,7 +172,7 @@ def test_new_nodes_start_at_the_level_of_their_build(node, start_cluster):
 
 
 def test_a_level_below_the_lowest_is_refused():
-    assert f"a level of at least {LEVEL}" in Server({HOLD: LEVEL - 1}).refused_start()
+    assert f"a level of at least {BASE_LEVEL}" in Server({HOLD: BASE_LEVEL - 1}).refused_start()
 
 
 def test_only_a_node_that_has_caught_up_blames_the_feature_level(start_cluster):

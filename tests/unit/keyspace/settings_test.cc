@@ -7,6 +7,7 @@
 #include <string>
 
 #include "keyspace/checkpoint.h"
+#include "keyspace/checkpoint_file.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/types/string_value.h"
 #include "storage/fs/files.h"
@@ -71,6 +72,21 @@ TEST(Settings, ACheckpointKeepsThem) {
     EXPECT_FALSE(keyspace.settled());
     EXPECT_EQ(Db(keyspace, 19, {.now_ms = 1}).size(), 1u);
   }
+}
+
+// Version 0.11 refuses a checkpoint that names a setting which it lacks.
+TEST(Settings, ACheckpointNamesANewerSettingOnlyOnceItIsChanged) {
+  size_t of_version_11 = 0;
+  for (const Setting& setting : kSettings) {
+    StoredMeta meta;
+    of_version_11 += EncodeMeta(meta).find(setting.name) != std::string::npos;
+    ++(meta.options.*setting.value);
+    EXPECT_EQ(RequiredFeatureLevel(meta.options), setting.feature_level) << setting.name;
+    StoredMeta decoded;
+    ASSERT_TRUE(DecodeMeta(EncodeMeta(meta), &decoded).ok());
+    EXPECT_EQ(decoded.options.*setting.value, meta.options.*setting.value) << setting.name;
+  }
+  EXPECT_EQ(of_version_11, 22u) << "a new setting needs a feature level";
 }
 
 TEST(Settings, AnInstalledSnapshotBringsItsOwn) {

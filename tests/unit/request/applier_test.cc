@@ -101,6 +101,24 @@ TEST_F(ApplierTest, InvalidCommandsInLogHaveNoEffect) {
   EXPECT_TRUE(IsNew(2)) << "what stands behind them is applied";
 }
 
+TEST_F(ApplierTest, AnEvictionThatWasChosenBeforeItsDatabaseWasProtectedHasNoEffect) {
+  raft::LogIndex index = 0;
+  const auto keys_after = [&](uint64_t level, std::string_view databases) {
+    auto bytes = std::make_shared<std::string>();
+    raft::AppendEnvelope({.feature_level = level, .time = {.now_ms = 1}}, bytes.get());
+    *bytes += Command(0, {"_config", "maxmemory-evict-databases", databases});
+    *bytes += Command(0, {"_evict", std::to_string(index), Key(static_cast<int>(index))});
+    EXPECT_TRUE(
+        applier_.Apply({1, ++index, raft::EntryType::kNormal, bytes}, {}, MayBlock::kYes).ok());
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kShared);
+    return keyspace::Db(keyspace_, 0, {.now_ms = 1}).size();
+  };
+  EXPECT_EQ(keys_after(raft::kBaseFeatureLevel, "2"), kKeys - 1u) << "0.11 lacks the setting";
+  EXPECT_EQ(keys_after(keyspace::kLevelOfVersion12, "2"), kKeys - 1u);
+  EXPECT_EQ(keys_after(keyspace::kLevelOfVersion12, "3"), kKeys - 2u);
+}
+
 TEST_F(ApplierTest, PositionsCountRecordsSkippedByGuard) {
   std::string records;
   raft::AppendGuard({.user = "deleted", .digest = 1}, &records);
