@@ -20,6 +20,7 @@ class Condition:
     users = ["default"]  # The client of a cell logs in as one of these users.
     needs_one_slot = False
     holds_writes = False
+    changes_role = False
 
     def install(self, side):
         """Prepares servers that have just started."""
@@ -81,6 +82,8 @@ class Paused(Condition):
 
 class ReadOnly(Condition):
     """The reference is a replica whose master is down."""
+
+    changes_role = True
 
     def install(self, side):
         if not side.is_kiwi:

@@ -16,6 +16,7 @@ KIWI_OPTIONS = STEADY | {"raft.fsync": "no"}
 REFERENCE_OPTIONS = {"repl-diskless-sync-delay": 0, "enable-module-command": "yes"}
 SENTINEL = b"{t}sentinel"  # A change of this stream tells every listener that a cell has ended.
 FOLLOWER_SETBACK_MS = 50  # A late heartbeat sets a follower's clock back by up to half of the heartbeat interval.
+TELL_THE_ROLE = ("hello", "info", "role")
 ACL_LOG_FIELDS = ("context", "reason", "object", "username", "count")
 END = b"end of the cell"  # A message on this channel follows all that the node has sent to other nodes.
 MONITOR_LINE = re.compile(r"[\d.]+ \[(\d+) (\S+)\] (.*)", re.DOTALL)
@@ -66,8 +67,9 @@ class Side:
         # These connections reach each node on which a client of a cell may wait.
         self._watchers = [self.admin, *[self._loader] * (waker_node is not node)]
         self._replica = replica and replica.client()
-        self._actor, self._waker = redis_diff.Client(node.port, 2), redis_diff.Client(waker_node.port, 2)
-        self._actor_id, self._listener_id = self._actor.call("CLIENT", "ID"), self._listener.command("CLIENT", "ID")
+        self._connect_actor()
+        self._waker = redis_diff.Client(waker_node.port, 2)
+        self._listener_id = self._listener.command("CLIENT", "ID")
         self._admin_address = "127.0.0.1:%d" % self.admin.sock.getsockname()[1]
         # MONITOR and SLOWLOG show one node, so both sides leave out a waker that Kiwi has on another node.
         self._waker_address = self._spread and "127.0.0.1:%d" % self._waker.socket.getsockname()[1]
@@ -132,10 +134,20 @@ class Side:
             client.send(encode("RESET"))
             while client.read() != "RESET":
                 pass
+        if self._condition.changes_role and scenario.command.name in TELL_THE_ROLE:
+            # A node that becomes writable soon disconnects the clients that know it as a replica.
+            self._actor.file.close()
+            self._actor.socket.close()
+            wait_until("the client is gone", lambda: not self.admin.command("CLIENT", "LIST", "ID", self._actor_id))
+            self._connect_actor()
         assert self._actor.call("RESET") == "+RESET", "there are more replies than requests"
         if group == "scripting":
             self._load_scripts()
         return seen
+
+    def _connect_actor(self):
+        self._actor = redis_diff.Client(self._node.port, 2)
+        self._actor_id = self._actor.call("CLIENT", "ID")
 
     def _replica_if(self, wanted):
         """Connects or disconnects the replica, and returns it if it follows."""
