@@ -1,8 +1,8 @@
 # The one entry point, for people and for CI. `make` lists the targets.
 SHELL := /bin/bash
-JOBS ?= $(shell nproc)
-# Tests mostly wait for elections, syncs and timeouts, so seven of them share two cores.
-TEST_JOBS ?= $(shell echo $$((7 * $(JOBS) / 2)))
+JOBS ?= $(shell utils/processors.sh)
+# Tests also wait for elections, syncs and timeouts, so three of them share a processor.
+TEST_JOBS ?= $(shell echo $$((3 * $(JOBS))))
 CONF ?= conf/kiwi.conf
 export WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
@@ -14,16 +14,16 @@ CONFIGURE = cmake --log-level=WARNING >/dev/null --preset
 NINJA = ninja -j$(JOBS) -C
 export CTEST_PARALLEL_LEVEL = $(TEST_JOBS)
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 --test-dir
-PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(if $(TLS),--tls) $(ARGS)
-# The commands in tests/suites.toml use these variables. SECONDS is repeated because bash would count it up.
-SUITE_RUNNER = exec env PYTHON='$(PYTHON)' JOBS=$(JOBS) TEST_JOBS=$(TEST_JOBS) NINJA='$(NINJA)' CTEST='$(CTEST)' \
-  $(if $(SECONDS),SECONDS=$(SECONDS)) $(PYTHON) utils/suites.py
+PYTEST = $(PYTHON) -m pytest $(if $(TLS),--tls) $(if $(SEED),--seed=$(SEED))
 SERVER = build/src/kiwi-server
 # The benchmarks import tests/testing.
 export PYTHONPATH := $(CURDIR)/tests
+# The order of a set must not change a randomized test, and pytest's workers share the cached bytecode.
+export PYTHONHASHSEED = 0
+unexport PYTHONDONTWRITEBYTECODE
 
 # No target is a file. Ninja builds in parallel; the targets themselves share the build directory.
-.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9 -]*\):.*/\1/p' Makefile)
 .NOTPARALLEL:
 
 help:
@@ -35,7 +35,7 @@ configure-server:
 
 test-deps:
 	@deps/install.sh build test
-	@deps/reference.sh
+	@JOBS=$(JOBS) deps/reference.sh
 
 # Debian's npm conflicts with other distributions of Node.js, so an existing one stays.
 npm:
@@ -53,6 +53,11 @@ release:
 	@deps/install.sh build
 	@$(CONFIGURE) release
 	@$(NINJA) build-release kiwi-server kiwi-ctl
+
+arm64:
+	@deps/arm64.sh
+	@$(CONFIGURE) arm64
+	@$(NINJA) build-arm64 kiwi-server
 
 ### Build and run
 
@@ -80,7 +85,7 @@ image: ## build the container image with buildah (IMAGE=kiwi BASE=debian:13-slim
 	@buildah build --format docker -f utils/deploy/Containerfile -t $(or $(IMAGE),kiwi) \
 	  $(if $(BASE),--build-arg BASE=$(BASE)) $(ARGS) .
 
-dist: release ## put the package, the image, the chart and their checksums into build-release/dist (TAG=v0.11.0 ARGS="--isolation chroot")
+dist: release ## put the package, the image, the chart and their checksums into build-release/dist (TAG=v0.12.0 ARGS="--isolation chroot")
 	@deps/install.sh package image
 	@utils/deploy/dist.sh build-release $(ARGS)
 
@@ -89,33 +94,39 @@ clean: ## remove all build directories
 
 ### Test
 
-test: build ## test every part of Kiwi (ARGS go to pytest)
-	@$(CTEST) build -LE slow
-	@$(PYTEST) -m "not slow"
+test: build ## test every part of Kiwi, with fixed seeds and without privileges (ARGS go to pytest)
+	@$(CTEST) build -LE 'slow|consensus'
+	@$(PYTEST) --collect-only >/dev/null || true # Compiles the tests once for all workers, which report any error.
+	@$(PYTEST) -q -n $(TEST_JOBS) $(ARGS)
 
-suite: ## run a long suite of tests/suites.toml, or list them all (NAME=tsan)
-	@$(SUITE_RUNNER) $(NAME)
+verify: ## run the long suites of tests/suites.toml (NAME=durability, consensus/chaos or failed; DEPTH=full SEED=7 TLS=1)
+	@exec env PYTHON='$(PYTHON)' JOBS=$(JOBS) TEST_JOBS=$(TEST_JOBS) NINJA='$(NINJA)' CTEST='$(CTEST)' \
+	  $(PYTHON) utils/verify.py $(NAME) $(if $(DEPTH),--depth=$(DEPTH)) $(if $(SEED),--seed=$(SEED))
 
-nightly: ## run the most overdue suites that fit a budget, and show when each last passed (MINUTES=60)
-	@$(SUITE_RUNNER) --minutes $(or $(MINUTES),60)
-
-chaos: ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 SHARDS=3 TLS=1 ARGS=--readindex)
-clients: ## run BullMQ, Sidekiq, LangGraph and others through failovers (needs micromamba; ROUNDS=2 ARGS="-k bullmq")
-chaos clients:
-	@$(SUITE_RUNNER) $@
+chaos: SEED ?= $$RANDOM
+chaos: configure-tests ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 SHARDS=3 TLS=1 ARGS=--readindex)
+	@$(NINJA) build kiwi-server kiwi-ctl linearize
+	@$(PYTEST) -sv --suite=consensus --seconds=$(or $(SECONDS),120) --nodes=$(or $(NODES),3) \
+	  $(if $(SHARDS),--shards=$(SHARDS) tests/chaos/sharded_chaos_test.py,tests/chaos/chaos_test.py) $(ARGS)
 
 ### Sources and documents
 
-check: configure-asan ## check format, layers, links, Python and thread safety; lint the latest changes
-	@deps/install.sh check
-	@$(PYTHON) utils/check.py --jobs $(JOBS) $(ARGS)
+# `make docs NAME=pictures` runs the commands in docs.pictures, and `make check` and `make bench` work in the same way.
+named = $(or $($@.$(or $(NAME),$(1))),$(error NAME must be one of: $(sort $(patsubst $@.%,%,$(filter $@.%,$(.VARIABLES))))))
+
+check.latest = $(MAKE) configure-asan && deps/install.sh check && $(PYTHON) utils/check.py --jobs $(JOBS)
+check.all = $(check.latest) --all
+check.coverage = $(MAKE) test-deps && $(CONFIGURE) coverage && $(NINJA) build-coverage kiwi-sim unit_tests && \
+  find build-coverage -name '*.gcda' -delete && $(CTEST) build-coverage -L unit && \
+  build-coverage/tests/sim/kiwi-sim --seeds 200 --events 5000 && \
+  utils/coverage.py --build build-coverage --lines-min src/raft/core/=95
+
+check: ## check format, layers, links, Python and thread safety, and lint the latest changes (NAME=all or coverage)
+	@$(call named,latest) $(ARGS)
 
 fmt: ## format all C++ files in place
 	@deps/install.sh check
 	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-19 -i
-
-# `make docs NAME=pictures` runs the commands in docs.pictures, and `make bench` works in the same way.
-named = $(or $($@.$(or $(NAME),$(1))),$(error NAME must be one of: $(sort $(patsubst $@.%,%,$(filter $@.%,$(.VARIABLES))))))
 
 docs.reference = $(PYTHON) utils/generate_reference.py --server $(SERVER)
 docs.manifests = deps/kubernetes.sh && $(PYTHON) tests/kubernetes/manifests.py

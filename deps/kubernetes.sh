@@ -1,5 +1,5 @@
 #!/bin/bash
-# Installs Helm, etcd and the Kubernetes control plane from conda-forge into .cache/kubernetes, for the suite helm.
+# Installs Helm, etcd and the Kubernetes control plane from conda-forge into .cache/kubernetes, for the chart's tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

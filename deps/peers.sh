@@ -9,9 +9,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+required=0
+[[ ! ${SUITE:-} ]] || required=1  # A suite of `make verify` has no substitute.
+
 if ! command -v micromamba >/dev/null; then
   echo "deps/peers.sh: micromamba is not installed, so Valkey and Redis are not fetched" >&2
-  exit 0
+  exit "$required"
 fi
 
 # Each peer gets its own folder, because both packages contain a redis-server.
@@ -26,5 +29,5 @@ for peer in valkey redis "$@"; do
   echo "Installing $package into .cache/peers/$peer"
   rm -rf "$folder"
   micromamba create -q -y -p "$folder" -c conda-forge "$package" ||
-    echo "deps/peers.sh: cannot install $package" >&2
+    { echo "deps/peers.sh: cannot install $package" >&2 && ((!required)); }
 done

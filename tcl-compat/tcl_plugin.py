@@ -1,4 +1,4 @@
-"""The options and the summary of `make suite NAME=tcl` and `make suite NAME=tcl-valkey`."""
+"""The options and the summary of Valkey's Tcl suites."""
 from tcl_verdict import MODES, REFERENCE_SUITE, SUITES
 
 

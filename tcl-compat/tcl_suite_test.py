@@ -154,11 +154,13 @@ def write_certificates(folder):
                     "-out", folder / "valkey.dh"], check=True)
 
 
-def run_unit(suite, mode, unit, expected, folder):
+def run_unit(suite, mode, unit, expected, folder, seed):
     """Runs a unit in a copy of the suite below `folder`, and returns its output, which ends at a timeout."""
     tree = pathlib.Path(tempfile.mkdtemp(prefix="suite-", dir=folder))
     source, selection = SUITES[suite]
     shutil.copytree(source / "tests", tree / "tests")
+    with open(tree / "tests" / "support" / "util.tcl", "a") as helpers:
+        helpers.write(f"\nexpr {{srand({seed})}}\n")
     (tree / "src").mkdir()
     for program in source.glob("src/valkey-*"):
         (tree / "src" / program.name).symlink_to(program)
@@ -187,11 +189,11 @@ def run_unit(suite, mode, unit, expected, folder):
 
 
 @pytest.mark.timeout(ATTEMPTS_MAX * (UNIT_SECONDS + PROCESS_SECONDS))
-def test_unit(suite, mode, unit, expected, tmp_path, record_property):
+def test_unit(suite, mode, unit, expected, tmp_path, seed, record_property):
     outputs = []
 
     def run():
-        outputs.append(run_unit(suite, mode, unit, expected, tmp_path))
+        outputs.append(run_unit(suite, mode, unit, expected, tmp_path, seed))
         return outputs[-1]
 
     problems = judge(run, expected)

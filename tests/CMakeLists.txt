@@ -16,8 +16,8 @@ target_link_libraries(kiwi_test_main PUBLIC kiwi_testing)
 get_target_property(common_headers kiwi_base PRECOMPILE_HEADERS)
 kiwi_precompile_headers(kiwi_test_main ${common_headers} <gmock/gmock.h>)
 
-# These cases repeat a test with further seeds or with the optional engines. Tests with the label `slow` run in the slow
-# suite instead of `make test`.
+# These cases repeat a test with further seeds or with the optional engines. A test with the label `slow` or `consensus`
+# runs in that suite instead of `make test`.
 set(repetitions Seeds/*/2 Seeds/*/3 Seeds/*/4 Seeds/*/5 Seeds/*/6 Seeds/*/7)
 foreach(test All/LogModel All/LogDamage Backends/SnapshotCrash)
   list(APPEND repetitions ${test}.*/rocksdb ${test}.*/leveldb)
@@ -63,6 +63,8 @@ foreach(folder datadir keyspace raft)
   add_test(NAME unit_${folder}_repetitions COMMAND unit_${folder} --gtest_filter=${repetitions})
   set_tests_properties(unit_${folder}_repetitions PROPERTIES LABELS "unit;slow")
 endforeach()
+
+add_library(slow_sync MODULE testing/slow_sync.cc)
 
 add_subdirectory(chaos)
 add_subdirectory(fuzz)

@@ -1,6 +1,5 @@
 """deps/ccache.sh never returns an outdated precompiled header."""
 import os
-import shutil
 import subprocess
 
 import pytest
@@ -8,7 +7,7 @@ import pytest
 from check_layers import ROOT
 
 
-@pytest.mark.skipif(not shutil.which("ccache"), reason="without ccache, the build does not use deps/ccache.sh")
+@pytest.mark.needs("ccache")
 def test_a_changed_comment_renews_a_precompiled_header(tmp_path):
     def run(*command):
         sloppiness = "pch_defines,time_macros,include_file_mtime,include_file_ctime"  # The files are brand new.

@@ -5,9 +5,6 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
-  schedule:
-    - cron: "17 2 * * *"
-  workflow_dispatch:
 
 permissions:
   contents: read
@@ -17,44 +14,41 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        debian: [12, 13]
-    name: Debian ${{ matrix.debian }}
-    runs-on: ubuntu-latest
-    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 360 }}
+        image: ["debian:12", "debian:13", "ubuntu:24.04"]
+        runner: [ubuntu-24.04]
+        include:
+          - image: debian:13
+            runner: ubuntu-24.04-arm
+    name: ${{ matrix.image }} on ${{ matrix.runner }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    env:
+      DEBIAN_FRONTEND: noninteractive
     container:
-      image: debian:${{ matrix.debian }}
+      image: ${{ matrix.image }}
       # The tests of a full disk mount a file system in a namespace. An init process reaps orphaned servers.
       options: --init --privileged
     steps:
-      # Without git, the checkout action would download an archive that has no history. The client tests need npm.
-      - name: Install git, make and npm
+      # Without git, the checkout action would download an archive that has no history.
+      - name: Install git and make
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git make npm zstd
+          apt-get install -y --no-install-recommends ca-certificates git make zstd
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
           persist-credentials: false
-      - name: Restore objects, lint results, the reference server and the record of passes
+      - name: Restore objects, lint results and the reference server
         uses: actions/cache/restore@v4
         with:
           path: |
             ~/.cache/ccache
             ~/.cache/kiwi
-          key: debian-${{ matrix.debian }}-${{ github.run_id }}
-          restore-keys: debian-${{ matrix.debian }}-
+          key: ${{ matrix.image }}-${{ runner.arch }}-${{ github.run_id }}
+          restore-keys: ${{ matrix.image }}-${{ runner.arch }}-
       - name: Run .ci/run
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
         run: .ci/run
-      - name: Run make nightly
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        # This job cannot commit the record of passes, so the cache carries it from one night to the next.
-        run: |
-          mkdir -p ~/.cache/kiwi
-          cat ~/.cache/kiwi/suites_passed.txt >>tests/suites_passed.txt || true
-          trap 'cp tests/suites_passed.txt ~/.cache/kiwi' EXIT
-          make nightly MINUTES=180
       - name: Save the cache, even after a failure
         if: ${{ !cancelled() }}
         uses: actions/cache/save@v4
@@ -62,12 +56,12 @@ jobs:
           path: |
             ~/.cache/ccache
             ~/.cache/kiwi
-          key: debian-${{ matrix.debian }}-${{ github.run_id }}
+          key: ${{ matrix.image }}-${{ runner.arch }}-${{ github.run_id }}
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs-debian-${{ matrix.debian }}
+          name: test-logs-${{ strategy.job-index }}
           path: build*/test-logs/
 
   dist:

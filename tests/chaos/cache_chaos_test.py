@@ -6,6 +6,7 @@ import pytest
 import workload
 from chaos_test import Run, chosen_faults
 from sharded_chaos_test import ShardedRun
+from testing.suites import by_depth
 
 CACHE = {"storage.backend": "memory", "fault.file-layer": "no"}
 ONE_AT_A_TIME = ["kill-one", "pause", "halves", "isolated-leader", "one-way", "transfer"]
@@ -47,9 +48,10 @@ def test_a_sharded_cache_is_never_stale_while_slots_migrate(tmp_path, seed):
     allow_emptying(run).check(seconds=25)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 def test_a_long_run_of_a_cache_is_linearizable(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
+    seconds = option.seconds or by_depth(30, 120)
     chosen = chosen_faults(option)
     chosen |= {"faults": chosen["faults"] or LOSSLESS, "options": CACHE | chosen["options"]}
-    Run(tmp_path, seed, option.nodes, leases=option.leases, **chosen).check(option.seconds)
+    Run(tmp_path, seed, option.nodes, leases=option.leases, **chosen).check(seconds)

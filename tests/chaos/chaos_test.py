@@ -20,6 +20,7 @@ from testing.ctl import succeeded
 from testing.leases import Renewer
 from testing.processes import SPAWN
 from testing.server import FAULTS
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed
@@ -196,8 +197,8 @@ def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
         run.check(seconds=4)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 def test_a_long_run_is_linearizable(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
     run = Run(tmp_path, seed, option.nodes, readindex=option.readindex, leases=option.leases, **chosen_faults(option))
-    run.check(option.seconds)
+    run.check(option.seconds or by_depth(90, 120))

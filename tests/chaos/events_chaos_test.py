@@ -15,6 +15,7 @@ from chaos_test import chosen_faults
 from search_chaos_test import start_under_nemesis
 from testing.events import add_rule, events_in
 from testing.resp import RespError, ok
+from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -121,7 +122,8 @@ def test_an_omission_is_noticed(seed):
         run.check(0, lambda: run.send("XDEL", "{0}log", run.send("XRANGE", "{0}log", "-", "+")[2][0]))
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 def test_each_event_of_a_long_run_is_there_once(seed, pytestconfig):
     option = pytestconfig.option
-    EventsRun(seed, option.shards, option.nodes, **chosen_faults(option)).check(option.seconds)
+    seconds = option.seconds or by_depth(45, 600)
+    EventsRun(seed, option.shards, option.nodes, **chosen_faults(option)).check(seconds)

@@ -12,6 +12,7 @@ import pytest
 from testing.cluster import wait_equal
 from testing.leader_changes import OPTIONS, WAYS, bring_back, depose
 from testing.resp import RespError, ok
+from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -129,7 +130,7 @@ def change_leader(cluster, how, number):
         retrier.check(leader)
 
 
-@pytest.mark.parametrize("changes", [8, pytest.param(200, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("changes", [8, pytest.param(by_depth(32, 200), marks=pytest.mark.suite("consensus"))])
 def test_clients_of_the_majority_notice_no_change_of_the_leader(start_cluster, changes):
     cluster = start_cluster(OPTIONS)
     for number, how in zip(range(changes), itertools.cycle(WAYS)):

@@ -14,6 +14,7 @@ from listener_workload import OPTIONS, ROLES, Appender, Producer, list_groups, q
 from nemesis import FAULTS, ONLY_IF_NAMED
 from sharded_chaos_test import ShardedRun
 from testing.server import SHORT_LOG
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 KEEPS_A_CACHE = [*LOSSLESS, "snapshot", "resize"]
@@ -75,15 +76,16 @@ class ShardedListenerRun(WithListeners, ShardedRun):
     pass
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 @pytest.mark.parametrize("layout", ["durable", "cache", "shards"])
 def test_listeners_lose_nothing(tmp_path, seed, pytestconfig, layout):
     option = pytestconfig.option
+    seconds = option.seconds or by_depth(60, 600)
     chosen = chosen_faults(option)
     options = OPTIONS | (CACHE | SHORT_LOG if layout == "cache" else {}) | chosen["options"]
     faults = chosen["faults"] or (CACHE_FAULTS if options.get("storage.backend") == "memory" else DURABLE_FAULTS)
     chosen |= {"faults": faults, "options": options, "leases": option.leases}
     if layout == "shards":
-        ShardedListenerRun(tmp_path, seed, option.shards, option.nodes, **chosen).check(option.seconds)
+        ShardedListenerRun(tmp_path, seed, option.shards, option.nodes, **chosen).check(seconds)
     else:
-        ListenerRun(tmp_path, seed, option.nodes, readindex=option.readindex, **chosen).check(option.seconds)
+        ListenerRun(tmp_path, seed, option.nodes, readindex=option.readindex, **chosen).check(seconds)

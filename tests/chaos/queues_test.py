@@ -11,6 +11,7 @@ import pytest
 
 from testing.cluster import Cluster
 from testing.resp import RespError, encode
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed
@@ -208,6 +209,6 @@ def test_no_job_is_lost_while_nodes_are_killed():
     check_queues(workers=300, seconds=10)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 def test_a_thousand_workers_lose_no_job(pytestconfig):
-    check_queues(workers=1000, seconds=pytestconfig.option.seconds)
+    check_queues(workers=1000, seconds=pytestconfig.option.seconds or by_depth(30, 60))

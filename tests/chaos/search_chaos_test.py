@@ -18,6 +18,7 @@ from testing.cluster import Cluster
 from testing.resp import RespError, ok, pairs
 from testing.server import FAULTS
 from testing.shards import Shards
+from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -193,9 +194,9 @@ def test_a_stale_index_on_one_follower_is_noticed(seed):
         run.check(plant)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 @pytest.mark.parametrize("sharded", [False, True], ids=["cluster", "shards"])
 def test_every_query_of_a_long_run_finds_each_token_once(seed, pytestconfig, sharded):
     option = pytestconfig.option
     run = SearchRun(seed, option.shards if sharded else 1, option.nodes, **chosen_faults(option))
-    run.check_under_faults(option.seconds)
+    run.check_under_faults(option.seconds or by_depth(30, 60))

@@ -14,6 +14,7 @@ from testing.cluster import wait_equal
 from testing.resp import as_dict
 from testing.server import FAULTS
 from testing.shards import Shards, key_slot, shard_status
+from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -133,8 +134,9 @@ def test_shards_are_linearizable_while_slots_migrate(tmp_path, seed):
     ShardedRun(tmp_path, seed, shards=2, nodes=3).check(seconds=20)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 def test_a_long_run_is_linearizable_while_slots_migrate(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
+    seconds = option.seconds or by_depth(60, 120)
     chosen = chaos_test.chosen_faults(option)
-    ShardedRun(tmp_path, seed, option.shards, option.nodes, leases=option.leases, **chosen).check(option.seconds)
+    ShardedRun(tmp_path, seed, option.shards, option.nodes, leases=option.leases, **chosen).check(seconds)

@@ -1,4 +1,4 @@
-"""Runs three nodes as in production, under a mixed load with six evenly spaced faults (`make suite NAME=soak`).
+"""Runs three nodes as in production, under a mixed load with six evenly spaced faults.
 
 The clients use TLS and connect through HAProxy, and an archiver runs. A kill and a rolling upgrade come first. All
 processes then live to the end, so that a restart cannot hide a leak. Memory levels off after about ten minutes, so a
@@ -116,9 +116,9 @@ def assert_restores(leader, archive):
         assert clone.command("DEBUG", "DIGEST") == leader.command("DEBUG", "DIGEST")
 
 
-@pytest.mark.soak
+@pytest.mark.suite("endurance", full=True)
 def test_a_cluster_serves_for_a_long_time(start_cluster, seed, pytestconfig, tmp_path):
-    period = pytestconfig.option.seconds / len(SCHEDULE)
+    period = (pytestconfig.option.seconds or 1800) / len(SCHEDULE)
     # The level is pinned, because there is no kiwi-ctl of the next level.
     cluster = start_cluster({"fault.enabled": "yes", HOLD: LEVEL}, metrics=True, tls=True)
     add_rule(cluster.wait_serving().command, "changes", "cache:", "set,expired", 1000, "VALUES")

@@ -1,4 +1,4 @@
-"""Builds the image on a base from debootstrap, and runs it and the compose file (`make suite NAME=image`).
+"""Builds the image on a base from debootstrap, and runs it and the compose file.
 
 The image compiles the release build. With PREBUILT=1, it takes the build under test instead.
 """
@@ -18,7 +18,7 @@ from testing.resp import ok
 from testing.server import Reference
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.suite("deploy", full=True)
 ENGINE = [paths.ROOT / ".cache/compose/bin/docker-compose", "--env-file", os.devnull]
 COMPOSE = [*ENGINE, "--file", paths.ROOT / "utils/deploy/compose/compose.yaml"]
 DROP_IN = pathlib.Path(__file__).with_name("drop_in") / "compose.yaml"
@@ -29,7 +29,7 @@ SECRETS = {name: secrets.token_hex(16) for name in ("CLIENT_PASSWORD", "RAFT_SEC
 
 
 def read_yaml(path):
-    import yaml  # `make test` collects this file without the packages of `make suite NAME=image`.
+    import yaml  # `make test` collects this file without the packages of `make verify NAME=deploy/image DEPTH=full`.
     return yaml.safe_load(path.read_text())
 
 

@@ -1,5 +1,6 @@
 # The identity simulator links the real rules. Unlike other tests, it is optimised like them.
-add_executable(kiwi-identity-sim main.cc)
+set_directory_properties(PROPERTIES LABELS consensus)
+add_executable(kiwi-identity-sim EXCLUDE_FROM_ALL main.cc)
 kiwi_add_sources(kiwi-identity-sim ${CMAKE_CURRENT_SOURCE_DIR})
 target_include_directories(kiwi-identity-sim PRIVATE ${PROJECT_SOURCE_DIR}/tests)
 target_link_libraries(kiwi-identity-sim PRIVATE kiwi_cluster)
@@ -11,7 +12,6 @@ endforeach()
 add_test(NAME identity_sim_seeds COMMAND kiwi-identity-sim --seeds 0 3000)
 add_test(NAME identity_sim_caches COMMAND kiwi-identity-sim --caches 0 600)
 add_test(NAME identity_sim_mutants COMMAND kiwi-identity-sim --mutants)
-set_tests_properties(identity_sim_mutants PROPERTIES LABELS slow)
 
 # These traces have found bugs, and lie beyond the short searches.
 function(identity_sim_trace name)

@@ -9,12 +9,14 @@ from testing import paths
 from testing.ctl import ctl, succeeded
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.suite("consensus")
+
 TRACES = [
     "wipe:0 wipe:1 create",
     "crash:0 crash:1 recover:2 start:0 recover:0 replace:2:1",
     "snapshot:2 replace:-1:3 put-back:2 replace:-1:3",
-    pytest.param("backup crash:2 wipe:0 wipe:1 recover:0:1 start:2", marks=pytest.mark.slow),
-    pytest.param("crash:0 wipe:1 wipe:2 start:0 recover:1", marks=pytest.mark.slow),
+    "backup crash:2 wipe:0 wipe:1 recover:0:1 start:2",
+    "crash:0 wipe:1 wipe:2 start:0 recover:1",
 ]
 
 

@@ -22,7 +22,7 @@ from testing.resp import Client, as_dict
 from testing.server import Supervisor
 from testing.wait import join_all, wait_until
 
-soak = pytest.mark.soak
+on_kubernetes = pytest.mark.suite("deploy", full=True)
 SECONDS = 300
 KEYS = range(100)
 SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "metrics-token": "t0ken"}
@@ -169,14 +169,14 @@ def test_the_manifests_belong_to_this_chart():
     assert text == manifests.header(body) + body, "run `make docs NAME=manifests`"
 
 
-@soak
+@on_kubernetes
 def test_the_chart_passes_lint_and_renders_the_manifests():
     for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING},{ARCHIVE}", "cache=true,shards=2"):
         subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
     assert manifests.FILE.read_text() == manifests.render(), "run `make docs NAME=manifests`"
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("values, expected", [
     ("replicas=3", ["1190mb"]), ("resources.limits.memory=21.5Gi", ["16550mb"]),
     ("resources.limits.memory=4G", ["2549mb"]), ("resources.limits.memory=4000000000", ["2549mb"]),
@@ -187,7 +187,7 @@ def test_maxmemory_follows_the_memory_limit_unless_it_is_set(values, expected):
     assert re.findall(r"^ +maxmemory (.*)", text, re.M) == expected
 
 
-@soak
+@on_kubernetes
 def test_a_bucket_replaces_the_claims_and_the_ids_can_be_left_to_openshift():
     import yaml  # `make test` collects this file without the package.
     values = ("s3.url=s3://b/p/,s3.existingSecret=aws,s3.endpoint=https://s3:9000,s3.caKey=ca.crt,archive.enabled=true,"
@@ -206,7 +206,7 @@ def test_a_bucket_replaces_the_claims_and_the_ids_can_be_left_to_openshift():
         assert {"name": "AWS_CA_BUNDLE", "value": "/etc/kiwi/s3/ca.crt"} in container["env"]
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("name, values", [
     ("bucket", "s3.url=s3://bucket/kiwi,s3.existingSecret=aws,s3.region=eu-west-1,backup.enabled=true"),
     ("tls", "tls.existingSecret=tls,backup.enabled=true,serviceMonitor.enabled=true"),
@@ -223,7 +223,7 @@ def test_the_api_server_admits_the_pods_of_a_variant(plane, name, values):
     assert len(api.list("ServiceMonitor")) == ("serviceMonitor" in values)
 
 
-@soak
+@on_kubernetes
 def test_the_service_of_the_clients_can_prefer_their_zone(plane):
     api = plane.namespace("zones")
     for values, expected in (("replicas=3", None), ("service.trafficDistribution=PreferClose", "PreferClose")):
@@ -232,7 +232,7 @@ def test_the_service_of_the_clients_can_prefer_their_zone(plane):
     assert "trafficDistribution" not in api.get("Service", "kiwi-nodes")["spec"]
 
 
-@soak
+@on_kubernetes
 def test_unsafe_values_are_refused(plane):
     api = plane.namespace("refusals")
     succeeded(helm_set(api, "replicas=7"))
@@ -244,7 +244,7 @@ def test_unsafe_values_are_refused(plane):
     assert api.get("StatefulSet", "kiwi")["spec"]["replicas"] == 7
 
 
-@soak
+@on_kubernetes
 def test_a_rendered_chart_cannot_replace_the_secrets(plane):
     api = plane.namespace("rendered")
     succeeded(helm_set(api, "replicas=3"))
@@ -253,7 +253,7 @@ def test_a_rendered_chart_cannot_replace_the_secrets(plane):
         api.request("PATCH", "Secret", "/kiwi", {"stringData": {"raft-secret": "drawn again"}})
 
 
-@soak
+@on_kubernetes
 def test_a_single_node_serves_and_cannot_grow(plane, tmp_path):
     api = plane.namespace("single")
     succeeded(helm_set(api, "replicas=1,config.maxmemory=3000000000,config.latency-tracking=false,"
@@ -271,7 +271,7 @@ def test_a_single_node_serves_and_cannot_grow(plane, tmp_path):
         assert release.ask(release.settle(1)["kiwi-0"], "SET", "key", 1) == "OK"
 
 
-@soak
+@on_kubernetes
 def test_the_plain_manifests_form_a_cluster(plane, tmp_path):
     import yaml  # `make test` collects this file without the package.
     api = plane.namespace("kiwi")
@@ -282,7 +282,7 @@ def test_the_plain_manifests_form_a_cluster(plane, tmp_path):
         load.check(release.settle(3))
 
 
-@soak
+@on_kubernetes
 def test_five_pods_form_a_cluster_over_ipv6(plane, tmp_path):
     api = plane.namespace("ipv6")
     succeeded(helm_set(api, "replicas=5,ipv6=true"))
@@ -305,7 +305,7 @@ def install_everything(api, *values):
     return context
 
 
-@soak
+@on_kubernetes
 def test_a_release_that_has_lost_all_volumes_stays_uninitialized_until_it_is_recovered(plane, tmp_path):
     api = plane.namespace("restore")
     tls = install_everything(api, "backup.keep=2")
@@ -353,7 +353,7 @@ def test_a_release_that_has_lost_all_volumes_stays_uninitialized_until_it_is_rec
         release.await_uninitialized(*pods)
 
 
-@soak
+@on_kubernetes
 def test_one_value_recovers_from_the_loss_of_a_majority(plane, tmp_path):
     api = plane.namespace("majority")
     with kubelet_of(api, tmp_path) as kubelet:
@@ -372,7 +372,7 @@ def test_one_value_recovers_from_the_loss_of_a_majority(plane, tmp_path):
         assert release.ask(release.settle(3)["kiwi-2"], "EXISTS", *load.acknowledged) == len(load.acknowledged)
 
 
-@soak
+@on_kubernetes
 def test_the_archive_undoes_a_flush(plane, tmp_path):
     api = plane.namespace("archive")
     tls = install_everything(api, ARCHIVE)
@@ -393,7 +393,7 @@ def test_the_archive_undoes_a_flush(plane, tmp_path):
         assert release.ask(release.settle(3)["kiwi-0"], "GET", "key") == b"1"
 
 
-@soak
+@on_kubernetes
 def test_a_pod_that_is_not_ready_may_be_evicted(plane):
     api = plane.namespace("drain")
     succeeded(helm_set(api, "replicas=3"))
@@ -405,7 +405,7 @@ def test_a_pod_that_is_not_ready_may_be_evicted(plane):
     assert (api.get("Pod", "kiwi-0") or {}).get("metadata", {}).get("uid") != pod["metadata"]["uid"]
 
 
-@soak
+@on_kubernetes
 def test_a_mistake_in_the_configuration_reaches_only_one_pod(plane):
     api = plane.namespace("mistake")
     succeeded(helm_set(api, "replicas=3"))
@@ -418,7 +418,7 @@ def test_a_mistake_in_the_configuration_reaches_only_one_pod(plane):
     assert wait_until("a pod is replaced", mistaken, SECONDS, 0.5) == ["kiwi-2"]
 
 
-@soak
+@on_kubernetes
 def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
     api = plane.namespace("life")
     tls = install_everything(api)
@@ -452,7 +452,7 @@ def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
         load.check(release.settle(3, without=pods.values()))
 
 
-@soak
+@on_kubernetes
 def test_unsafe_sharding_is_refused(plane):
     api = plane.namespace("unsharded")
     succeeded(helm_set(api, "replicas=3"))
@@ -499,7 +499,7 @@ class ShardedRelease(Release):
             wait_until(f"the key {key} is read", lambda: self.follow("GET", key) == b"%d" % key)
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
     api = plane.namespace(f"shards-of-{replicas}")
@@ -541,7 +541,7 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
         assert kubelet.servers() == first, "scaling restarts no pod of the first shard"
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_a_backup_recovers_one_shard_or_all(plane, tmp_path, replicas):
     api = plane.namespace(f"recover-shards-of-{replicas}")
@@ -569,7 +569,7 @@ def test_a_backup_recovers_one_shard_or_all(plane, tmp_path, replicas):
         assert b"app" in release.ask(kubelet.servers()["kiwi-shard2-0"], "ACL", "USERS")
 
 
-@soak
+@on_kubernetes
 def test_helm_can_wait_for_new_shards(plane, tmp_path):
     api = plane.namespace("waiting")
     with kubelet_of(api, tmp_path) as kubelet:
@@ -577,7 +577,7 @@ def test_helm_can_wait_for_new_shards(plane, tmp_path):
         assert len(as_dict(ShardedRelease(kubelet).follow("SHARD", "STATUS"))["shards"]) == 2
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("replicas", [1, 3])
 def test_a_rollback_brings_back_shards_that_were_deleted_with_their_slots(plane, tmp_path, replicas):
     api = plane.namespace(f"deleted-shards-of-{replicas}")
@@ -610,7 +610,7 @@ def test_a_rollback_brings_back_shards_that_were_deleted_with_their_slots(plane,
             release.check([1, 2], replicas)
 
 
-@soak
+@on_kubernetes
 @pytest.mark.parametrize("shards, replicas", [(0, 3), (2, 1)])
 def test_a_cache_needs_no_volumes_and_returns_from_the_loss_of_all_pods(plane, tmp_path, shards, replicas):
     api = plane.namespace(f"cache-{shards}")

@@ -31,7 +31,7 @@ _numbers = itertools.count(2)
 def create_network():
     """Creates the bridge of the pods. Call it once, in a new network namespace."""
     links = subprocess.run(["ip", "-oneline", "link"], check=True, capture_output=True, text=True).stdout
-    assert "state UP" not in links, "this test needs a network namespace of its own: run `make suite NAME=helm`"
+    assert "state UP" not in links, "this test needs a network namespace of its own; see tests/kubernetes/README.md"
     subprocess.run(["ip", "-batch", "-"], check=True, text=True, input="""link set lo up
         link add pods type bridge
         link set pods address 02:00:00:00:00:01 up

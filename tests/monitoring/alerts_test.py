@@ -1,6 +1,6 @@
 """Tests the alerts of docs/alerts/kiwi.yml, with recorded series and against a real cluster.
 
-`make suite NAME=alerts` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the
+`make verify NAME=slow` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the
 repair. This takes minutes, because the unchanged rules wait before they fire.
 """
 import contextlib
@@ -219,8 +219,9 @@ def test_a_second_cluster_among_the_same_targets_raises_a_critical_alert(start_c
         wait_until("two leaders are noticed", lambda: "KiwiTwoLeaders" in prometheus.alerts(""))
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 @pytest.mark.parametrize("fault, expected", DRILLS, ids=[fault.__name__ for fault, _ in DRILLS])
+@pytest.mark.needs("namespaces")
 def test_a_fault_raises_its_alerts(fault, expected):
     cluster = Cluster(OPTIONS, metrics=True)
     if fault is disk_nearly_full:

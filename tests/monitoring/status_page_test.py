@@ -1,4 +1,4 @@
-"""The status page. `make suite NAME=status-page` runs the test that needs a browser, which also takes a screenshot."""
+"""The status page. `make verify NAME=slow` runs the test that needs a browser, which also takes a screenshot."""
 import base64
 import os
 import re
@@ -90,7 +90,7 @@ class Page:
 
 @pytest.fixture
 def page():
-    # Only `make suite NAME=status-page` installs Selenium.
+    # Only `make verify NAME=slow` installs Selenium.
     from selenium import webdriver
     from selenium.webdriver.chrome.service import Service
     options = webdriver.ChromeOptions()
@@ -120,7 +120,7 @@ def check_median_since_an_empty_histogram(page):
     assert page.driver.execute_script(median, before, now) == 1.5
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
     cluster = start_cluster(STEADY | FAULTS | {"metrics.token": TOKEN}, metrics=True)
     old, (new, third) = cluster.leader(), cluster.followers()
@@ -170,7 +170,7 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
     page.expect("leader", r"^node \d$")
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, start_node, tmp_path):
     node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN})
     page.open(node)
@@ -205,7 +205,7 @@ def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, s
         node.resume()
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_browser_shows_all_shards(page, start_shards):
     shards = start_shards(shards=3, nodes=3, args=STEADY | {"metrics.token": TOKEN}, metrics=True)
     source, target = shards.leader(1), shards.leader(2)
@@ -228,7 +228,7 @@ def test_a_browser_shows_all_shards(page, start_shards):
     assert page.driver.get_log("browser") == []
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_browser_shows_history_and_names_keys_only_after_a_login(page, start_node):
     node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN, "metrics.interval-ms": 100})
     ok(node.command("DEBUG", "POPULATE", 1000, "cart"))

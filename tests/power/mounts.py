@@ -7,8 +7,6 @@ import os
 import shutil
 import subprocess
 
-import pytest
-
 from testing.ctl import succeeded
 from testing.wait import wait_until
 
@@ -25,9 +23,8 @@ def check(result, what):
 
 @functools.cache
 def enter_private_namespace():
-    """Moves this thread, and the threads and processes that it starts later. Skips the test if that is not allowed."""
-    if not os.access("/dev/fuse", os.R_OK | os.W_OK) or LIBC.unshare(CLONE_NEWNS) != 0:
-        pytest.skip("power cuts need /dev/fuse, and root with the right to mount")
+    """Moves this thread, and the threads and processes that it starts later."""
+    check(LIBC.unshare(CLONE_NEWNS), "create a mount namespace")
     check(LIBC.mount(b"none", b"/", None, MS_REC | MS_SLAVE, None), "make the mounts private")
 
 

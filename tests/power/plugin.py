@@ -1,12 +1,11 @@
-"""The option and the summary of `make suite NAME=power`."""
+"""The option and the summary of the power cuts."""
 import collections
 
 PROPERTY = "power"  # A test records its labels, its cuts by model, and its processor seconds.
 
 
 def pytest_addoption(parser):
-    parser.getgroup("kiwi").addoption("--cuts", type=int, default=2000,
-                                      help="the selected scenarios share at least this many power cuts")
+    parser.getgroup("kiwi").addoption("--cuts", type=int, help="the number of power cuts in each scenario")
 
 
 def pytest_terminal_summary(terminalreporter):

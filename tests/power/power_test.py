@@ -2,7 +2,6 @@
 import contextlib
 import errno
 import itertools
-import math
 import os
 import shutil
 import signal
@@ -19,11 +18,12 @@ from power.states import MODELS
 from testing.keys import new_key, write_keys
 from testing.resp import RespError, encode
 from testing.server import LOG_ENGINES, REPORT_UNKNOWN, Server, Supervisor
+from testing.suites import by_depth
 from testing.wait import wait_until
 
+pytestmark = [pytest.mark.suite("durability"), pytest.mark.needs("root", "fuse")]
+
 DISKS = (STRICT, *IMAGES)
-# The strict disk allows more states than any real file system, so it gets half of the cuts.
-WEIGHTS = {STRICT: len(IMAGES), **dict.fromkeys(IMAGES, 1)}
 
 
 @pytest.fixture
@@ -42,9 +42,8 @@ def machine(tmp_path, scratch, disk, chance):
 
 @pytest.fixture
 def cuts(request, disk):
-    """This test's share of --cuts."""
-    weights = [WEIGHTS[item.callspec.params["disk"]] for item in request.session.items if "cuts" in item.fixturenames]
-    return math.ceil(request.config.option.cuts * WEIGHTS[disk] / sum(weights))
+    """The cuts of one scenario. The strict disk allows more states than any real file system, so it gets more."""
+    return request.config.option.cuts or (10 if disk == STRICT else 3)
 
 
 def play(machine, kind, args, cuts, models=MODELS):
@@ -54,11 +53,14 @@ def play(machine, kind, args, cuts, models=MODELS):
     machine.cut_power(trace, scenario.check, cuts, models)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("disk", DISKS)
-@pytest.mark.parametrize("encryption", ["plain", "encrypted"])
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.parametrize("kind", SCENARIOS, ids=lambda kind: kind.__name__.lower())
+def scenario_cases():
+    """At the default depth, each scenario runs in the default set-up, and in one of the others in turn."""
+    usual, *others = itertools.product(LOG_ENGINES, ["plain", "encrypted"], DISKS)
+    return [pytest.param(kind, *setup, id="-".join([kind.__name__.lower(), *setup]))
+            for kind, other in zip(SCENARIOS, itertools.cycle(others)) for setup in [usual, *by_depth([other], others)]]
+
+
+@pytest.mark.parametrize("kind, engine, encryption, disk", scenario_cases())
 def test_scenario(machine, kind, engine, encryption, disk, cuts, monkeypatch, request):
     if encryption == "encrypted":
         Supervisor.current.key_file = write_keys(machine.scratch / "shared.keys", new_key())
@@ -72,29 +74,24 @@ def test_scenario(machine, kind, engine, encryption, disk, cuts, monkeypatch, re
                                                         "seconds": sum(os.times()[:4]) - before}))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("disk", [STRICT])
 @pytest.mark.parametrize("engine", LOG_ENGINES)
 def test_power_cuts_lose_no_acknowledged_write(machine, engine):
     play(machine, Steady, {"storage.backend": engine}, 8)
 
 
-@pytest.mark.parametrize("disk, engine", [
-    pytest.param(STRICT, "segments", marks=pytest.mark.slow, id="short"),
-    *(pytest.param(*case, marks=pytest.mark.soak) for case in itertools.product(DISKS, LOG_ENGINES))])
+@pytest.mark.parametrize("disk, engine", itertools.product(DISKS, LOG_ENGINES))
 def test_control_kiwi_loses_writes_without_syncs(machine, engine):
     with pytest.raises(LostWrites):
         play(machine, Steady, {"storage.backend": engine, "raft.fsync": "no"}, 20, ["synced"])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("disk", DISKS)
 def test_control_valkey_loses_writes_with_a_sync_each_second(machine):
     with pytest.raises(LostWrites):
         play(machine, Valkey, {"appendfsync": "everysec"}, 20, ["synced"])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("disk", DISKS)
 def test_control_valkey_loses_nothing_with_a_sync_for_each_write(machine):
     """Valkey refuses a file with torn writes, so the models keep no unsynced data."""
@@ -127,7 +124,6 @@ ssize_t pwrite64(int fd, const void* bytes, size_t size, off_t offset) {
 """
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("disk", ["ext4"])
 @pytest.mark.parametrize("engine", LOG_ENGINES)
 def test_a_write_that_an_aborted_journal_may_drop_is_not_acknowledged(machine, engine, tmp_path):
@@ -162,7 +158,6 @@ def fill(path, leave):
                     raise
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("leave", [pytest.param(0, id="by_other_files"), pytest.param(24 << 20, id="by_own_data")])
 @pytest.mark.parametrize("file_system", IMAGES)
 @pytest.mark.parametrize("engine", LOG_ENGINES)

@@ -1,4 +1,4 @@
-"""`make suite NAME=scale`: follows the runbooks with gigabytes of data and under writes, and prints a Markdown table.
+"""Follows the runbooks with gigabytes of data and under writes, and prints a Markdown table.
 
 The exit code is 1 if a step has failed. See tests/scale/README.md.
 """

@@ -1,4 +1,4 @@
-"""Keeps `make suite NAME=scale` working, with a few megabytes."""
+"""Keeps `make verify NAME=endurance/scale DEPTH=full` working, with a few megabytes."""
 import contextlib
 import os
 import pathlib
@@ -12,7 +12,7 @@ from scale.run import LAYOUTS
 from testing import paths
 from testing.wait import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("root")]
 
 
 def processes_that_use(scratch):

@@ -3,7 +3,7 @@ import contextlib
 import os
 import pathlib
 
-import pytest
+from testing import needs
 
 
 class MemoryCgroup:
@@ -39,7 +39,8 @@ class MemoryCgroup:
 
 @contextlib.contextmanager
 def memory_cgroups(count, limit_bytes):
-    """Yields new cgroups, or skips the test. Their processes must have ended when the block does."""
+    """Yields new cgroups. Their processes must have ended when the block does."""
+    needs.assert_declared("root")
     with contextlib.ExitStack() as stack:
         def create(name):
             folder = own / f"kiwi-{os.getpid()}-{name}"
@@ -47,21 +48,18 @@ def memory_cgroups(count, limit_bytes):
             stack.callback(folder.rmdir)
             return folder
 
-        try:
-            own = _own_cgroup()
-            control = own / "cgroup.subtree_control"
-            if control.exists() and "memory" not in control.read_text().split():
-                # In v2, only a cgroup without processes can pass a controller on to its children.
-                leaf = create("tests")
-                stack.callback(_move_processes, leaf, own)
-                _move_processes(own, leaf)
-                control.write_text("+memory")
-                stack.callback(control.write_text, "-memory")
-            groups = [MemoryCgroup(create(number)) for number in range(count)]
-            for group in groups:
-                group.set_limit(limit_bytes)
-        except OSError as error:
-            pytest.skip(f"this machine does not allow creating a memory cgroup: {error}")
+        own = _own_cgroup()
+        control = own / "cgroup.subtree_control"
+        if control.exists() and "memory" not in control.read_text().split():
+            # In v2, only a cgroup without processes can pass a controller on to its children.
+            leaf = create("tests")
+            stack.callback(_move_processes, leaf, own)
+            _move_processes(own, leaf)
+            control.write_text("+memory")
+            stack.callback(control.write_text, "-memory")
+        groups = [MemoryCgroup(create(number)) for number in range(count)]
+        for group in groups:
+            group.set_limit(limit_bytes)
         yield groups
 
 

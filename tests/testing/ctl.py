@@ -5,7 +5,7 @@ import re
 import signal
 import subprocess
 
-from testing import certificates, paths
+from testing import certificates, needs, paths
 from testing.keys import KEY_FILE
 from testing.ports import CTL_PORTS, is_free
 from testing.resp import Client, as_dict
@@ -28,6 +28,7 @@ def ctl(*words, node=None, timeout=60, env=None):
 
 def traced(trace, command, *options):
     """Runs a command under strace. LeakSanitizer cannot work there."""
+    needs.assert_declared("ptrace")
     return subprocess.run(["strace", "-f", "-y", "-o", trace, *options, *map(str, command)], check=False, timeout=60,
                           capture_output=True, env=os.environ | {"ASAN_OPTIONS": "detect_leaks=0"})
 

@@ -1,4 +1,5 @@
 """The options, fixtures and hooks that all Python tests share. See tests/README.md."""
+import collections
 import contextlib
 import fcntl
 import os
@@ -13,8 +14,9 @@ import zlib
 
 import pytest
 
-from testing import paths
+from testing import needs, paths, suites
 from testing.cluster import STEADY, Cluster
+from testing.disturbance import disturbed
 from testing.keys import rotating_keys
 from testing.prober import Prober
 from testing.server import Reference, Server, Supervisor, tail
@@ -22,33 +24,38 @@ from testing.shards import Shards
 
 SUPERVISOR = pytest.StashKey[Supervisor]()
 FAILED = pytest.StashKey[bool]()
+STARTED = pytest.StashKey[float]()  # The value of processor_seconds() before the test.
 CELLS = 100
-ROTATION_SLICES = 10
+LONG_TEST_SECONDS = 1200
 
 
 def pytest_addoption(parser):
     add = parser.getgroup("kiwi").addoption
     add("--build-dir", type=pathlib.Path, default=paths.build_dir, help="the build to test (default: build)")
-    add("--seed", type=int, help="the seed of randomized tests (default: a new one for each test)")
+    add("--seed", type=int, help="the seed of randomized tests (default: derived from each test's name)")
     add("--fail-on-skip", action="store_true", help="treat a skipped test or module as a failure")
-    add("--soak", action="store_true", help="run the tests marked soak instead of the others")
-    add("--rotation", type=int, help="do not count this slice of the repetitions as slow; any number names a slice")
-    add("--repetitions", action="store_true", help="do not count any repetition as slow")
+    add("--suite", default=suites.QUICK, help="the suites to run, such as test,slow (default: test, as `make test`)")
+    add("--depth", choices=["default", "full"], default="default", help="the depth of the suites")
+    add("--passed-file", type=pathlib.Path, help="leave out the tests that this file lists, and add those that pass")
+    add("--repeat", type=int, default=1, help="run each test this many times; the default seed varies")
+    add("--disturb", action="store_true", help="slow the syncs of servers, and freeze them now and then")
+    add("--dearest", type=int, default=10, help="show the processor time of this many tests")
     add("--encrypt", action="store_true", help="encrypt the data of all servers, and keep rotating their keys")
     add("--probe", action="store_true", help="run the prober in all tests, although it disturbs some")
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
-    add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
-    add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
-    add("--megabytes", type=int, default=50, help="the size of the data, in the tests that can vary it")
+    add("--seconds", type=float, help="the duration of a long test that runs by the clock (default: by depth)")
+    add("--rounds", type=int, default=2, help="the number of failovers in a long test of client programs")
+    add("--megabytes", type=int, help="the size of the data, in the tests that can vary it")
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
-    add("--suites", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
+    add("--public-data", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
     add("--cells", type=int, default=CELLS, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 
 
 def pytest_configure(config):
     paths.build_dir = config.option.build_dir.resolve()
+    suites.depth = config.option.depth
     Server.tls_by_default = config.option.tls
     # A shell starts background jobs with SIGINT ignored, and nohup ignores SIGHUP. The programs under test would
     # inherit that.
@@ -60,36 +67,64 @@ def pytest_configure(config):
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 16384)), hard))
 
 
-def is_repetition(item):
-    """Returns true if a parameter differs from the value that a marker `representative` gives it."""
-    parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    for marker in item.iter_markers("representative"):
-        for name, value in marker.kwargs.items():
-            if name not in parameters:
-                raise pytest.UsageError(f"{item.nodeid} has no parameter {name}")
-            if parameters[name] != value:
-                return True
-    return False
-
-
-def mark_repetitions_slow(items, rotation):
-    for item in filter(is_repetition, items):
-        if rotation is None or (zlib.crc32(item.nodeid.encode()) + rotation) % ROTATION_SLICES != 0:
-            item.add_marker(pytest.mark.slow)
+@pytest.hookimpl(trylast=True)
+def pytest_generate_tests(metafunc):
+    if metafunc.config.option.repeat > 1:
+        metafunc.fixturenames.append("repetition")
+        metafunc.parametrize("repetition", range(metafunc.config.option.repeat))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    if not config.option.repetitions:
-        mark_repetitions_slow(items, config.option.rotation)
-    unwanted = [item for item in items if bool(item.get_closest_marker("soak")) != config.option.soak]
-    config.hook.pytest_deselected(items=unwanted)
-    items[:] = [item for item in items if item not in unwanted]
+    option = config.option
+    names = [suites.checked(name) for name in option.suite.split(",")]
+    file = option.passed_file
+    passed = set(file.read_text().splitlines() if file and file.exists() else ())
+
+    def is_wanted(item):
+        lacks_data = "public_data" in item.fixturenames and not option.public_data
+        return suites.is_selected(item, names) and item.nodeid not in passed and not lacks_data
+
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
     # Exclusive tests come last, so that the workers drain only once.
-    items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
-    if config.option.soak:
-        for item in items:
-            item.add_marker(pytest.mark.timeout(0), append=False)
+    items[:] = sorted(filter(is_wanted, items), key=lambda item: bool(item.get_closest_marker("exclusive")))
+    unlimited = option.depth == "full" or option.seconds or option.megabytes
+    for item in items:
+        if suites.suite_of(item) != suites.QUICK:
+            item.add_marker(pytest.mark.timeout(0 if unlimited else LONG_TEST_SECONDS))
+
+
+def processor_seconds():
+    """Returns the time of this process and of its children that have ended."""
+    return sum(os.times()[:4])
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    item.stash[STARTED] = processor_seconds()
+    random.seed(seed_of(item))
+    needs.declared = {need for marker in item.iter_markers("needs") for need in marker.args}
+    if missing := " and ".join(sorted(need for need in needs.declared if not needs.is_met(need))):
+        item.user_properties.append(("lacks", missing))
+        pytest.skip(f"needs {missing}")
+
+
+def seed_of(item):
+    given = item.config.option.seed
+    return zlib.crc32(item.nodeid.encode()) >> 1 if given is None else given
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    ended = {report.nodeid: dict(report.user_properties) for reports in terminalreporter.stats.values()
+             for report in reports if getattr(report, "when", None) == "teardown"}
+    seconds = collections.Counter({test: facts["processor_seconds"] for test, facts in ended.items()})
+    if seconds:
+        terminalreporter.section(f"the dearest tests, of {seconds.total():.0f} processor seconds in all")
+    for test, spent in seconds.most_common(config.option.dearest):
+        terminalreporter.line(f"{spent:6.1f} s  {test}")
+    if left_out := sorted((facts["lacks"], test) for test, facts in ended.items() if "lacks" in facts):
+        terminalreporter.section(f"left out on this machine: {len(left_out)}")
+        terminalreporter.line("\n".join(f"needs {need}: {test}" for need, test in left_out))
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
@@ -120,15 +155,26 @@ def pytest_make_collect_report(collector):
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
-    """Shows and keeps the logs of a test that failed, and removes the files of a test that passed."""
     report = (yield).get_result()
     fail_on_skip(item.config, report)
+    if report.failed:
+        item.stash[FAILED] = True
+    if report.when == "teardown":
+        spent = processor_seconds() - item.stash.get(STARTED, processor_seconds())
+        report.user_properties.append(("processor_seconds", spent))
+        if item.config.option.passed_file and FAILED not in item.stash:
+            with open(item.config.option.passed_file, "a") as passed:
+                passed.write(item.nodeid + "\n")
+    keep_logs_of_failure(item, report)
+
+
+def keep_logs_of_failure(item, report):
+    """Shows and keeps the logs of a test that failed, and removes the files of a test that passed."""
     supervisor = item.stash.get(SUPERVISOR, None)
     if supervisor is None:
         return
     kept = paths.build_dir / "test-logs" / re.sub(r"[^\w.-]+", "-", f"{item.path.stem}.{item.name}").strip("-")
     if report.failed:
-        item.stash[FAILED] = True
         report.sections += [(str(kept / log.name), tail(log, 20)) for log in supervisor.logs()]
     if report.when != "teardown":
         return
@@ -148,7 +194,11 @@ def supervise_servers(request, tmp_path, monkeypatch):
     for name in ("ASAN_OPTIONS", "TSAN_OPTIONS", "UBSAN_OPTIONS"):
         monkeypatch.setenv(name, f"{os.environ.get(name, '')} log_path={tmp_path}/sanitizer.log")
     supervisor = request.node.stash[SUPERVISOR] = Supervisor(tmp_path)
-    with rotating_keys(supervisor, monkeypatch) if request.config.option.encrypt else contextlib.nullcontext():
+    with contextlib.ExitStack() as stack:
+        if request.config.option.encrypt:
+            stack.enter_context(rotating_keys(supervisor, monkeypatch))
+        if request.config.option.disturb:
+            stack.enter_context(disturbed(supervisor))
         yield
     if failures := supervisor.finish():
         pytest.fail("\n\n".join(failures), pytrace=False)
@@ -220,9 +270,7 @@ def reference(start_reference):
 @pytest.fixture
 def seed(request):
     """The seed of a randomized test. A failure shows how to replay it."""
-    value = request.config.option.seed
-    if value is None:
-        value = random.SystemRandom().randrange(1 << 31)
+    value = seed_of(request.node)
     print(f"to replay {request.node.nodeid}, add --seed={value}")
     return value
 
@@ -231,3 +279,9 @@ def seed(request):
 def chance(seed):
     """A random number generator that starts from `seed`."""
     return random.Random(seed)
+
+
+@pytest.fixture
+def public_data(pytestconfig):
+    """The folder of --public-data. Without that option, the test is not selected."""
+    return pytestconfig.option.public_data

@@ -68,13 +68,43 @@ def test_overlap(name):
     assert "alone" not in running or running == {"alone"}
 '''
 
-REPEATED_TEST = '''
+TESTS_OF_SUITES = '''
 import pytest
 
-@pytest.mark.representative(size=7)
-@pytest.mark.parametrize("size", range(100))
-def test_one(size):
-    pass
+def test_quick(): pass
+
+@pytest.mark.slow
+def test_slow(): pass
+
+@pytest.mark.slow
+@pytest.mark.suite("limits")
+def test_long(): pass
+
+@pytest.mark.suite("limits", full=True)
+def test_full(): pass
+'''
+
+NEEDY_TESTS = '''
+import pytest
+from testing import needs
+
+needs.PROBES["fuse"] = lambda: False
+
+@pytest.mark.needs("fuse")
+def test_declared(): assert False
+
+def test_forgotten(): needs.assert_declared("fuse")
+'''
+
+DISTURBED_TEST = '''
+import pathlib
+from testing.wait import wait_until
+
+def test_one(node):
+    process = pathlib.Path(f"/proc/{node.process.pid}")
+    assert "slow_sync" in (process / "maps").read_text()
+    wait_until("the node is frozen", lambda: "(stopped)" in (process / "status").read_text())
+    assert node.command("SET", "a", 1) == "OK"
 '''
 
 
@@ -134,10 +164,31 @@ def test_an_exclusive_test_runs_alone(run_pytest):
     assert result.returncode == pytest.ExitCode.OK, result
 
 
-def test_repetitions_are_slow_except_for_the_slice_of_a_rotation(run_pytest):
-    def selected(*arguments):
-        result = run_pytest(REPEATED_TEST, "--collect-only", "-q", "-m", "not slow", *arguments)
-        return set(re.findall(r"test_one\[(\d+)]", result.stdout))
-    assert selected() == {"7"}
-    first, second = selected("--rotation=1870"), selected("--rotation=1871")
-    assert first & second == {"7"} and len(first) > 1 and len(second) > 1
+@pytest.mark.parametrize("arguments, expected", [("--suite=test", ["quick"]), ("--suite=slow", ["slow"]),
+                                                 ("--suite=limits", ["long"]),
+                                                 ("--suite=limits --depth=full", ["long", "full"])])
+def test_each_test_belongs_to_one_suite(run_pytest, arguments, expected):
+    assert re.findall(r"::test_(\w+)", run_pytest(TESTS_OF_SUITES, "--co", "-q", *arguments.split()).stdout) == expected
+
+
+def test_an_unknown_suite_fails_every_run(run_pytest):
+    result = run_pytest(TESTS_OF_SUITES.replace("limits", "typo"), "--suite=test")
+    assert result.returncode == pytest.ExitCode.USAGE_ERROR and "typo" in result.stderr, result
+
+
+def test_an_unmet_need_is_named_and_a_forgotten_one_fails(run_pytest):
+    output = run_pytest(NEEDY_TESTS).stdout
+    assert "needs fuse: planted_test.py::test_declared" in output and "1 failed, 1 skipped" in output
+
+
+def test_seeds_are_fixed_and_a_rerun_takes_only_the_failures(run_pytest):
+    source = "def test_one(seed, request): assert request.node.name == 'test_one[1]'"
+    first, second = (re.findall(r"--seed=(\d+)", run_pytest(source, "-s", "--repeat=3", "--passed-file=passed").stdout)
+                     for _ in range(2))
+    assert len(set(first)) == 3 and second == first[::2]
+
+
+def test_a_disturbed_server_is_frozen_and_continues(run_pytest, tmp_path):
+    (tmp_path / "tests").symlink_to(paths.build_dir / "tests")
+    result = run_pytest(DISTURBED_TEST, "--disturb")
+    assert result.returncode == pytest.ExitCode.OK, result

@@ -8,8 +8,10 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import threading
+import time
 
-from testing import certificates, paths
+from testing import certificates, needs, paths
 from testing.keys import KEY_FILE
 from testing.ports import free_port
 from testing.resp import TIMEOUT_SECONDS, Client, as_dict, ok
@@ -57,6 +59,7 @@ class Supervisor:
     def __init__(self, folder):
         self.folder = folder
         self.key_file = None  # With --encrypt, every kiwi-server gets this one.
+        self.environment = {}  # Further variables for every server.
         self.servers = []
         Supervisor.current = self
 
@@ -107,6 +110,7 @@ class Server:
         self.process = None
         self.paused = False
         self.failures = []
+        self._freezing = threading.Lock()
         self._expected_codes = set()
         self._was_ready = False
         self._supervisor = Supervisor.current
@@ -165,10 +169,11 @@ class Server:
         assert not self.alive(), f"{self} is already running"
         self._reap()
         self._expected_codes, self._was_ready = set(), False
+        environment = os.environ | (self._supervisor.environment if self._supervisor else {})
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen([*self.launcher, *(command or self.command_line())],
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=pass_fds,
-                                            start_new_session=True)
+                                            env=environment, start_new_session=True)
         if wait:
             self.wait_ready()
         return self
@@ -249,10 +254,19 @@ class Server:
 
     def pause(self):
         """Sends SIGSTOP, and returns when every thread has stopped."""
-        if self.alive():
-            self.process.send_signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-            self.paused = True
+        with self._freezing:
+            if self.alive():
+                self.process.send_signal(signal.SIGSTOP)
+                os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+                self.paused = True
+
+    def freeze(self, seconds):
+        """Stops the process for a while, unless the test has paused it. Any thread may call this."""
+        with self._freezing:
+            if not self.paused and (process := self.process):
+                process.send_signal(signal.SIGSTOP)
+                time.sleep(seconds)
+                process.send_signal(signal.SIGCONT)
 
     def resume(self):
         if self.paused:
@@ -383,6 +397,7 @@ def refused_start(*arguments):
 
 def start_after(node, script):
     """Starts the node in a mount namespace of its own, which `script` prepares."""
+    needs.assert_declared("namespaces")
     return node.start(command=["unshare", "-rm", "sh", "-ec", f"{script}; exec {shlex.join(node.command_line())}"])
 
 

@@ -7,13 +7,13 @@ import shutil
 import subprocess
 import tempfile
 
-import pytest
-
+from testing import needs
 from testing.server import Server
 
 
 class SmallDisk:
     def __init__(self, megabytes):
+        needs.assert_declared("namespaces")
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-disk-"))
         # The process exits when our end of the pipe closes.
         hold = f"mount -t tmpfs -o size={megabytes}m none {self.folder} && echo mounted && exec cat"
@@ -22,7 +22,7 @@ class SmallDisk:
         if self.holder.stdout.readline().strip() != b"mounted":
             why = self.holder.stderr.read().decode().strip()
             self.remove()
-            pytest.skip(f"this machine does not allow mounting a tmpfs in a namespace: {why}")
+            raise OSError(f"cannot mount a tmpfs in a namespace: {why}")
 
     def inside(self, path=""):
         """Returns the path by which this process reaches the disk."""

@@ -97,6 +97,7 @@ def test_the_log_for_a_slow_member_spills_to_scratch_files(start_cluster):
     wait_until("the scratch files are gone", lambda: not scratch_files(leader))
 
 
+@pytest.mark.needs("namespaces")
 def test_a_member_joins_without_any_writable_directory():
     first, second = (Server(CACHE | {"raft.node-id": i, "raft.port": free_port()}) for i in (1, 2))
     first.args["raft.initial-members"] = f"1@127.0.0.1:{first.raft_port}"
@@ -128,6 +129,7 @@ def test_a_backup_and_a_replica_get_a_checkpoint(start_node, start_reference, tm
     assert "has been restored before" in clone.refused_start()
 
 
+@pytest.mark.needs("namespaces")
 def test_a_backup_that_would_exceed_the_container_is_refused(tmp_path):
     node = Server(CACHE | {"maxmemory": 0})
     start_after(node, f"{limit_memory(128 * MB)}; mount -t tmpfs none {node.folder}")
@@ -156,12 +158,14 @@ def test_an_archiver_is_refused(start_node, tmp_path):
     (CACHE, 320 * MB, "allkeys-lrfu"),
     (CACHE | {"maxmemory": 0, "maxmemory-policy": "noeviction"}, 0, "noeviction"),
     ({}, 0, "noeviction")])
+@pytest.mark.needs("namespaces")
 def test_defaults_follow_the_container(args, maxmemory, policy):
     node = start_after(Server(args), limit_memory(512 * MB))
     assert (int(setting(node, "maxmemory")), setting(node, "maxmemory-policy")) == (maxmemory, policy)
     assert setting(node, "activedefrag") == ("yes" if args else "no")
 
 
+@pytest.mark.needs("namespaces")
 def test_scratch_files_in_memory_halve_the_default():
     node = Server(CACHE | {"raft.port": free_port(), "raft.bootstrap": "yes"})
     node.args["raft.initial-members"] = f"1@127.0.0.1:{node.raft_port}"

@@ -10,6 +10,7 @@ from testing.exposition import health, scrape
 from testing.ports import free_port
 from testing.resp import RespError, fetch_backup, ok
 from testing.server import Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 
@@ -123,8 +124,7 @@ def test_replace_fences_the_disk_of_a_dead_member(cluster):
     assert quarantined(dead)
 
 
-@pytest.mark.parametrize("leads", [False, True])
-@pytest.mark.representative(leads=True)
+@pytest.mark.parametrize("leads", slow_except(True, [False, True]))
 def test_replace_gives_a_running_member_a_new_disk(cluster, leads):
     node = cluster.leader() if leads else cluster.followers()[0]
     replace(cluster, node.id)

@@ -5,7 +5,6 @@ replies, and the tests repeat their attempts until the counters show that one ha
 """
 import contextlib
 import ctypes
-import errno
 import itertools
 import os
 import pathlib
@@ -332,10 +331,7 @@ def stalled_first_loop(node):
     libc = ctypes.CDLL(None, use_errno=True)
 
     def ptrace(request):
-        failed = libc.ptrace(request, int(task.name), None, None) != 0
-        if failed and request == seize and ctypes.get_errno() in (errno.EPERM, errno.ENOSYS):
-            pytest.skip("this machine forbids ptrace")
-        assert not failed, os.strerror(ctypes.get_errno())
+        assert libc.ptrace(request, int(task.name), None, None) == 0, os.strerror(ctypes.get_errno())
 
     def stopped_while_idle():
         ptrace(seize)
@@ -351,6 +347,7 @@ def stalled_first_loop(node):
 
 
 @pytest.mark.parametrize("role, seconds", [("leader", 3.2), ("follower", 6.5)])
+@pytest.mark.needs("ptrace")
 def test_a_stalled_net_loop_causes_no_election(start_cluster, role, seconds):
     """The stall outlasts the longest election timeout. After 5 s the data links close, which does depose a leader."""
     cluster = start_cluster(CACHE)

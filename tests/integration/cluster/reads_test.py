@@ -159,20 +159,19 @@ def test_isolated_followers_answer_reads_by_level(cluster):
         while time.monotonic() < until:
             assert bounded.command("GET", "news") == b"old", "and again"
 
+        proved = time.monotonic()
+        assert strict.command("GET", "news") == b"old", "this read proves the node fresh"
         cut_off(cluster, node)
-        cut = time.monotonic()
         assert leader.ask("SET", "news", "new") == "OK", "a write of the majority"
         acknowledged = time.monotonic()
-        latest = 0.0
         while True:
             asked = time.monotonic()
             reply = bounded.command("GET", "news")
             if isinstance(reply, RespError):
                 break
             assert reply == b"old", "the cut-off node"
-            latest = asked
             assert asked - acknowledged <= BOUND_MS / 1000, "older than the bound"
-        assert latest - cut > 0.3, f"it was served for {latest - cut:.2f} s only"
+        assert time.monotonic() - proved >= 0.8 * BOUND_MS / 1000, "refused before the bound, allowing for drift"
         assert reply.startswith("MASTERDOWN "), reply
         # Each connection has its own bound, so the same data may be fresh enough for only one of them.
         assert node.ask("ECHO", "x") == b"x", "a command that reads nothing"

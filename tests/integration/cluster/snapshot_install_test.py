@@ -6,6 +6,7 @@ import pytest
 from testing.cluster import wait_equal
 from testing.resp import ok
 from testing.server import FAULTS, LOG_ENGINES
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed(writes=False)
@@ -66,8 +67,7 @@ def test_a_snapshot_does_not_double_the_memory(cluster):
     assert follower.peak_bytes() - usual < keys * VALUE_BYTES / 2
 
 
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.representative(engine="segments")
+@pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
 def test_stale_reads_see_the_old_data_or_the_new(start_cluster, engine):
     keys = 1000
     # One worker must suffice for the load and for the reads that wait for it.

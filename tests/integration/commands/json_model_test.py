@@ -5,10 +5,12 @@ from testing.cluster import wait_equal
 from testing.json_model import Model, check_calls
 from testing.resp import info, ok
 from testing.shards import await_migration, key_slot, migrate_command
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 KEYS = [f"{{t}}{i}" for i in range(12)]
-rounds_or_soak = pytest.mark.parametrize("rounds", [2, pytest.param(100, marks=pytest.mark.soak)])
+short_and_long = pytest.mark.parametrize(
+    "rounds", [2, pytest.param(by_depth(20, 100), marks=pytest.mark.suite("commands"))])
 
 
 def check(server, model, count):
@@ -16,7 +18,7 @@ def check(server, model, count):
         check_calls(client, model, count)
 
 
-@rounds_or_soak
+@short_and_long
 def test_documents_follow_the_model_through_restarts(node, seed, rounds):
     model = Model(seed, KEYS)
     for _ in range(rounds):
@@ -39,7 +41,7 @@ def test_all_members_follow_the_model(cluster, seed):
     wait_equal(cluster.servers)
 
 
-@rounds_or_soak
+@short_and_long
 def test_documents_follow_the_model_through_migrations(start_shards, seed, rounds):
     shards, model, slot = start_shards(balanced=False), Model(seed, KEYS), key_slot("{t}")
     for number in range(rounds):

@@ -1,4 +1,4 @@
-"""`make suite NAME=json-suites SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
+"""`make verify NAME=commands SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
 
 The folder holds json-parsing.tar.gz, the test files of https://github.com/nst/JSONTestSuite, and jsonpath-cts.json, the
 file cts.json of https://github.com/jsonpath-standard/jsonpath-compliance-test-suite.
@@ -13,7 +13,7 @@ import pytest
 
 from testing.resp import RespError, ok
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.suite("commands")
 
 # RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero
 ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}
@@ -24,13 +24,8 @@ WIDENED = {"i_number_too_big_neg_int", "i_number_too_big_pos_int", "i_number_ver
 PINNED = "2d06e95ff6e2dbc662c4f1a72d3765ce2b3a35f0"
 
 
-@pytest.fixture
-def suites(pytestconfig):
-    return pytestconfig.option.suites or pytest.skip("needs the folder of the suites (--suites)")
-
-
-def test_every_text_gets_its_verdict(client, suites):
-    with tarfile.open(suites / "json-parsing.tar.gz") as archive:
+def test_every_text_gets_its_verdict(client, public_data):
+    with tarfile.open(public_data / "json-parsing.tar.gz") as archive:
         texts = {pathlib.Path(member.name).stem: archive.extractfile(member).read()
                  for member in archive if member.name.endswith(".json")}
     assert len(texts) == 318
@@ -48,8 +43,8 @@ def test_every_text_gets_its_verdict(client, suites):
     assert outcomes.hexdigest() == PINNED
 
 
-def test_every_path_selects_what_rfc_9535_says(client, suites):
-    cases = json.loads((suites / "jsonpath-cts.json").read_bytes())["tests"]
+def test_every_path_selects_what_rfc_9535_says(client, public_data):
+    cases = json.loads((public_data / "jsonpath-cts.json").read_bytes())["tests"]
     judged = 0
     for case in cases:
         ok(client.command("JSON.SET", "k", "$", json.dumps(case.get("document"))))

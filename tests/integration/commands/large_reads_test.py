@@ -11,6 +11,7 @@ from testing.cluster import wait_equal
 from testing.contexts import CONTEXTS, in_every_context
 from testing.resp import encode, pairs, unanswered
 from testing.server import FIXED_POOLS
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 KEYS = 10_000
@@ -148,8 +149,7 @@ def test_a_large_read_sees_a_consistent_state(start_node):
     writer.join()
 
 
-@in_every_context
-@pytest.mark.representative(run=CONTEXTS["plain"])
+@pytest.mark.parametrize("run", slow_except(CONTEXTS["plain"], CONTEXTS.values()), ids=list(CONTEXTS))
 def test_sort_stores_a_large_result(cluster, run):
     with cluster.followers()[0].client() as client:
         for size in (4096, 4097):

@@ -43,8 +43,8 @@ CRASHED = object()
 
 
 def random_programs(seed, count):
-    fuzzer = paths.build_dir / "tests" / "fuzz" / "script_fuzz"
-    printed = subprocess.run([fuzzer, "", str(seed), str(count)], capture_output=True, timeout=600, check=True).stdout
+    fuzzer = paths.ROOT / "build" / "tests" / "fuzz" / "fuzz_replay"  # Not every build has its own.
+    printed = subprocess.check_output([fuzzer, "script_fuzz", str(seed), str(count)], timeout=600)
     unsigned = printed.replace(b"(0/0)", b"tonumber('nan')")  # The sign of 0/0 depends on the processor.
     return [program for program in unsigned.split(b"\0")[:-1] if not DIFFERS.search(program)]
 
@@ -120,6 +120,6 @@ def test_special_replies_with_control_characters_agree_with_valkey(start_node, r
             assert run(kiwi, call) == run(valkey, call), call
 
 
-@pytest.mark.soak
+@pytest.mark.suite("commands")
 def test_many_programs_agree_with_valkey(start_node, reference, seed):
     compare(start_node, reference, random_programs(seed, count=30_000), finished_min=1500)

@@ -9,6 +9,7 @@ from testing import redis_diff
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.command_generator import Generator
 from testing.server import Reference, Server
+from testing.suites import by_depth, slow_except
 
 SMALL_STREAM_NODES = {"stream-node-max-entries": 7}  # Approximate trimming removes whole nodes.
 
@@ -50,8 +51,7 @@ def test_command_info_matches_redis(node, reference, resp):
     redis_diff.Comparison(node, reference, resp).compare_command_info()
 
 
-@pytest.mark.parametrize("resp", [2, 3])
-@pytest.mark.representative(resp=3)
+@pytest.mark.parametrize("resp", slow_except(3, [2, 3]))
 def test_random_commands_and_info_match_redis(start_node, start_reference, resp):
     comparison = redis_diff.Comparison(start_node(SMALL_STREAM_NODES), start_reference(SMALL_STREAM_NODES), resp)
     comparison.compare_info()
@@ -63,9 +63,9 @@ def test_random_writes_have_one_result():
     check_nodes_agree(seed=7)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("commands")
 def test_one_seed_after_another(seed, pytestconfig):
-    deadline = time.monotonic() + pytestconfig.option.seconds
+    deadline = time.monotonic() + (pytestconfig.option.seconds or by_depth(120, 300))
     for current in itertools.count(seed):
         print(f"seed {current}", flush=True)
         with Server(SMALL_STREAM_NODES) as node, Reference(SMALL_STREAM_NODES) as reference:

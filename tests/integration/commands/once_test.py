@@ -8,6 +8,7 @@ from testing import redis_diff
 from testing.cluster import wait_equal
 from testing.replication import differences, follow
 from testing.resp import RespError, as_dict, encode, error_of, info, ok
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 INCREMENT = "return redis.call('INCR', KEYS[1])"
@@ -65,8 +66,7 @@ def test_a_retry_gets_the_first_reply_after_a_replay_and_a_checkpoint(node, prot
     assert node.command("GET", "n") == b"5"
 
 
-@pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.representative(protocol=2)
+@pytest.mark.parametrize("protocol", slow_except(2, [2, 3]))
 def test_every_node_has_the_same_receipts(cluster, protocol):
     origin, absent = cluster.followers()
     absent.kill()
@@ -230,8 +230,7 @@ def test_a_full_server_answers_retries_and_refuses_new_calls(cluster):
     wait_equal(cluster.servers)
 
 
-@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random", "volatile-ttl"])
-@pytest.mark.representative(policy="allkeys-lru")
+@pytest.mark.parametrize("policy", slow_except("allkeys-lru", ["allkeys-lru", "allkeys-random", "volatile-ttl"]))
 def test_a_cache_evicts_no_receipt(start_node, policy):
     client = start_node({"maxmemory": "3mb", "maxmemory-policy": policy}).client()
     calls = [once(f"r{i}", "INCR", "n") for i in range(100)]

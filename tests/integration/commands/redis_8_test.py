@@ -1,6 +1,6 @@
 """The additions of Redis 8.8 to the core types.
 
-Each test runs on Kiwi. With --soak it also runs on Redis itself (deps/peers.sh), which proves the expected replies.
+Each test runs on Kiwi. The suite `commands` also runs it on Redis itself, which proves the expected replies.
 """
 import random
 import shlex
@@ -94,7 +94,7 @@ def start_redis():
     return Reference(binary=paths.peer("redis"))
 
 
-@pytest.fixture(name="server", params=["kiwi", pytest.param("redis", marks=pytest.mark.soak)])
+@pytest.fixture(name="server", params=["kiwi", pytest.param("redis", marks=pytest.mark.suite("commands"))])
 def kiwi_or_redis(request):
     if request.param == "kiwi":
         yield request.getfixturevalue("node")
@@ -302,7 +302,7 @@ def random_command(chance):
         f"XACK s g {entry()}", f"XAUTOCLAIM s g c 9999999 0 COUNT 1 {some('JUSTID')}", "XPENDING s g").split()
 
 
-@pytest.mark.soak
+@pytest.mark.suite("commands")
 def test_random_commands_and_payloads_agree_with_redis(node, seed):
     chance = random.Random(seed)
     with start_redis() as redis, redis.client() as theirs, node.client() as ours:

@@ -1,4 +1,4 @@
-"""`make suite NAME=search-suites SUITES=FOLDER`: replays recorded replies of queries, and groups the differences.
+"""`make verify NAME=commands SUITES=FOLDER`: replays recorded replies of queries, and groups the differences.
 
 The folder holds search-replies.jsonl.xz, which has the replies of Redis Stack that the compatibility tests of
 https://github.com/valkey-io/valkey-search record. A line with "setup" has the commands that fill an empty server. Each
@@ -13,7 +13,7 @@ import pytest
 
 from testing.resp import RespError, ok
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.suite("commands")
 
 
 def recordings(path, name):
@@ -79,10 +79,9 @@ def cause_of(case, reply):
 
 
 @pytest.mark.parametrize("name, count", [("FT.SEARCH", 30866), ("FT.AGGREGATE", 15460)])
-def test_recorded_replies_match(client, pytestconfig, name, count):
-    suites = pytestconfig.option.suites or pytest.skip("needs the folder of the suites (--suites)")
+def test_recorded_replies_match(client, public_data, name, count):
     total, mismatches = 0, collections.defaultdict(list)
-    for setup, cases in recordings(suites / "search-replies.jsonl.xz", name):
+    for setup, cases in recordings(public_data / "search-replies.jsonl.xz", name):
         ok(client.command("FLUSHALL"))
         for reply in client.pipeline(as_bytes(setup)):
             ok(reply)

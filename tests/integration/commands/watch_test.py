@@ -14,6 +14,7 @@ from testing.cluster import STEADY
 from testing.contexts import SCRIPT, in_multi
 from testing.resp import RespError, encode, info, ok
 from testing.server import NO_DISK
+from testing.suites import by_depth
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
@@ -235,7 +236,7 @@ def test_a_watch_after_a_write_of_its_pipeline_loses_no_update(cluster):
 
 
 @pytest.mark.parametrize("transactions",
-                         [300, pytest.param(100_000, marks=[pytest.mark.soak, pytest.mark.timeout(900)])])
+                         [300, pytest.param(by_depth(10_000, 100_000), marks=pytest.mark.suite("commands"))])
 def test_other_keys_of_the_slot_abort_no_transaction(start_cluster, transactions):
     cluster = start_cluster(STEADY | NO_DISK)
     leader, follower = cluster.leader(), cluster.followers()[0]

@@ -19,7 +19,8 @@ from testing.ports import free_port
 from testing.resp import encode, error_of, fetch_backup, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, PROCESS_SECONDS, Server
-from testing.upgrades import next_build, supported_level
+from testing.suites import slow_except
+from testing.upgrades import BASE_LEVEL, HOLD, next_build, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
@@ -270,6 +271,17 @@ def test_the_archiver_continues_after_a_recovery_and_keeps_the_histories_apart(n
     assert node.command("GET", "counter") == b"2"
 
 
+def test_a_replayed_archive_has_the_level_of_its_last_entry(start_cluster, archive):
+    source, older = (start_cluster({HOLD: BASE_LEVEL}, 1).leader() for _ in range(2))
+    catch_up(source, archive)
+    source.stop()
+    del source.args[HOLD]
+    ok(source.start().command("SET", "a", 1))
+    catch_up(source, archive)
+    max(archive.glob("backup-*")).unlink()
+    assert f"supports only {BASE_LEVEL}" in try_recover([older], "--yes", "--from", archive).stderr
+
+
 def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
     with Server() as current:
         level = supported_level(current)
@@ -511,8 +523,7 @@ def test_the_guide_undoes_a_flush(tmp_path):
         wait_until(f"{node} has the data", lambda: node.ask("MGET", "saved", "logged", "later") == expected)
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.representative(size=1)
+@pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_the_archive_never_runs_ahead_of_the_disks(size, archive):
     """After a power cut of all machines, even the former followers alone have all that was archived."""
     with Cluster(FAULTS | STEADY | NO_CHECKS | {"raft.fsync": "no"}, size) as cluster:

@@ -1,10 +1,11 @@
 """Every node knows whether the archive restores, however it was broken (docs/guides/restore.md).
 
-`make suite NAME=s3` also runs these tests against SeaweedFS.
+`make verify NAME=durability` also runs these tests against SeaweedFS.
 """
 import contextlib
 import os
 import subprocess
+import time
 
 import pytest
 
@@ -14,13 +15,14 @@ from testing.keys import KEY_FILE, new_key, write_keys
 from testing.object_store import URL, FakeS3, Refusal, SeaweedFS
 from testing.resp import ok
 from testing.server import PROCESS_SECONDS, Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 ARCHIVE = f"{URL}/archive"
 SECONDS = 90  # A node waits 30 s for a silent archiver.
 
 
-@pytest.fixture(params=["fake", pytest.param("seaweedfs", marks=pytest.mark.soak)])
+@pytest.fixture(params=["fake", pytest.param("seaweedfs", marks=pytest.mark.suite("durability"))])
 def store(request, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "2")
     with FakeS3() if request.param == "fake" else SeaweedFS(tmp_path / "seaweedfs") as server:
@@ -62,8 +64,7 @@ class Site:
     def write(self):
         """Returns a time, in Unix milliseconds, after the write."""
         ok(self.leader.command("SET", os.urandom(8).hex(), os.urandom(64)))
-        seconds, micros = map(int, self.leader.command("TIME"))
-        return seconds * 1000 + micros // 1000 + 1
+        return time.time_ns() // 1_000_000 + 1  # The archive follows the wall clock, and TIME may lag by 100 ms.
 
     def await_condition(self, name, text=""):
         def holds(node):
@@ -105,8 +106,7 @@ def test_reports_cause_no_uploads(site, store):
     wait_until("two reports in a row upload nothing", lambda: store.keys() == await_heartbeat(), SECONDS)
 
 
-@pytest.mark.representative(kind="log-")
-@pytest.mark.parametrize("kind", ["backup-", "log-"])
+@pytest.mark.parametrize("kind", slow_except("log-", ["backup-", "log-"]))
 def test_a_deleted_object_is_reported_and_followed_by_a_backup(site, store, kind):
     name = store.keys(f"/{kind}")[-1]
     stored = store.get(name)
@@ -117,8 +117,7 @@ def test_a_deleted_object_is_reported_and_followed_by_a_backup(site, store, kind
     site.await_healthy()
 
 
-@pytest.mark.representative(kind="backup-")
-@pytest.mark.parametrize("kind", ["backup-", "log-"])
+@pytest.mark.parametrize("kind", slow_except("backup-", ["backup-", "log-"]))
 @pytest.mark.parametrize("damage", ["flipped", pytest.param("cut", marks=pytest.mark.slow)])
 def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     name = store.keys(f"/{kind}")[-1]

@@ -10,6 +10,7 @@ from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
 from testing.resp import RespError, error_of, fetch_backup, ok
 from testing.server import LOG_ENGINES, Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 WRITERS = 4
@@ -70,7 +71,7 @@ def args(request):
     return {"storage.backend": request.param}
 
 
-@pytest.mark.representative(args="segments")
+@pytest.mark.parametrize("args", slow_except("segments", LOG_ENGINES), indirect=True)
 def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, args):
     with Server(args, folder=tmp_path / "first") as node:
         with node.client() as client:

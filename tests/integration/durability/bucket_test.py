@@ -283,7 +283,7 @@ def test_pieces_are_merged_under_a_running_restore_and_expire(node, store, tmp_p
     assert restored_digest(ARCHIVE) == digest(node)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("durability")
 def test_seaweedfs_stores_backups_and_refuses_a_wrong_key(start_shards, seaweedfs):
     shards = start_shards(2)
     values = {shards.key_on(i): os.urandom(3 * LARGE_BYTES) for i in range(2)}
@@ -307,12 +307,12 @@ def test_seaweedfs_stores_backups_and_refuses_a_wrong_key(start_shards, seaweedf
     assert "cannot reach the object store" in refusal(ctl("backup", f"{URL}/other", node=shards.leader(0)))
 
 
-@pytest.mark.soak
+@pytest.mark.suite("durability")
 def test_seaweedfs_fences_a_second_archiver(node, seaweedfs, tmp_path):
     test_one_of_two_archivers_stops(node, seaweedfs, tmp_path)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("durability")
 def test_a_point_is_restored_after_the_archiver_and_seaweedfs_were_killed(start_cluster, seaweedfs, tmp_path):
     key_file = write_keys(tmp_path / "keys", new_key())
     cluster = start_cluster({KEY_FILE: key_file}, tls=True)

@@ -13,11 +13,14 @@ from testing import paths
 from testing.load import Writer
 from testing.resp import ok
 from testing.server import LOG_ENGINES
+from testing.suites import by_depth
 from testing.wait import join_all
 
 pytestmark = pytest.mark.probed
 
-LONG_RUNS = [pytest.param(engine, 50 if engine == "segments" else 10, marks=pytest.mark.soak) for engine in LOG_ENGINES]
+LONG = pytest.mark.suite("durability")
+LONG_RUNS = [pytest.param(engine, by_depth(25, 50) if engine == "segments" else 10, marks=LONG)
+             for engine in LOG_ENGINES]
 EXAMPLE_ENGINES = [name for path in sorted(paths.ROOT.glob("examples/*/CMakeLists.txt"))
                    for name in re.findall(r"kiwi_storage_example\((\w+)", path.read_text())]
 
@@ -71,7 +74,7 @@ def test_kills_lose_no_acknowledged_write(start_node, engine, kills, seed):
     crash_repeatedly(start_node(options(engine)), kills, seed)
 
 
-@pytest.mark.parametrize("kills", [5, pytest.param(80, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [5, pytest.param(by_depth(10, 80), marks=LONG)])
 @pytest.mark.parametrize("engine", EXAMPLE_ENGINES)
 def test_an_example_backend_loses_no_acknowledged_write(start_node, engine, kills, seed):
     node = start_node(options(engine), binary=paths.kiwi_server().with_name(f"kiwi-server-{engine}"))

@@ -11,6 +11,7 @@ import pytest
 
 from testing.resp import RespError
 from testing.server import LOG_ENGINES, Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 KEYS = 2000
@@ -67,8 +68,7 @@ def check_served(server):
     assert markers == [value_of(i) for i in range(TAIL - lost)] + [None] * lost
 
 
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.representative(engine="segments")
+@pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
 def test_a_flipped_bit_is_harmless_or_refused(start_node, engine, chance):
     original = start_node({"raft.log-engine": engine, "raft.fsync": "always"})
     fill(original)

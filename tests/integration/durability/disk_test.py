@@ -11,6 +11,7 @@ import pytest
 
 from testing.load import Writer
 from testing.server import FAULTS, LOG_ENGINES, REPORT_UNKNOWN
+from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -55,7 +56,7 @@ def reads_continue(node):
 
 @pytest.mark.parametrize("begin, end", [pytest.param(("space-left", 50000), ("space-left", "off"), id="full"),
                                         pytest.param(("fail-all-syncs", 1), ("clear", ""), id="failing-syncs")])
-@pytest.mark.representative(node="segments")
+@pytest.mark.parametrize("node", slow_except("segments", LOG_ENGINES), indirect=True)
 def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
     with node.client() as client:
         assert client.command("SET", "kept", "from before") == "OK"

@@ -23,6 +23,7 @@ from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, LOG_ENGINES, Server
 from testing.shards import await_state
 from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "encryption.md"
@@ -81,8 +82,7 @@ def tamper(path):
 
 
 @pytest.mark.parametrize("encrypted", [True, False])
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.representative(engine="segments")
+@pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
 def test_files_show_keys_and_values_only_without_encryption(tmp_path, start_node, engine, encrypted):
     node = start_node({"storage.backend": engine} | (keyed(tmp_path, OLD) if encrypted else {}))
     words = fill(node)
@@ -225,6 +225,7 @@ def test_rotate_key_does_not_let_one_node_speak_for_several(tmp_path, start_node
     assert "takes one --node" in ctl("--node", "127.0.0.1:1", "rotate-key", node=node).stderr
 
 
+@pytest.mark.needs("namespaces")
 def test_a_rotation_on_a_full_disk_leaves_the_node_writable(tmp_path):
     disk = SmallDisk(128)
     with SmallDiskServer(disk, keyed(tmp_path, OLD)) as node:

@@ -7,9 +7,10 @@ from testing.cluster import STEADY
 from testing.events import add_rule
 from testing.resp import ok, pairs
 from testing.shards import key_slot
+from testing.suites import by_depth
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.suite("consensus"), *by_depth([], [pytest.mark.exclusive])]
 VALUE_BYTES = 4096
 PATIENCE_SECONDS = 600
 STREAM, PREFIX = "{s}ended", "{s}session:"
@@ -17,7 +18,7 @@ STREAM, PREFIX = "{s}ended", "{s}session:"
 
 @pytest.fixture
 def count(pytestconfig):
-    return (pytestconfig.option.megabytes << 20) // VALUE_BYTES
+    return ((pytestconfig.option.megabytes or by_depth(128, 2048)) << 20) // VALUE_BYTES
 
 
 def value(n):

@@ -15,9 +15,10 @@ from testing.load import Writer
 from testing.resp import as_dict, error_of
 from testing.server import REPORT_UNKNOWN
 from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
-pytestmark = pytest.mark.probed
+pytestmark = [pytest.mark.probed, pytest.mark.needs("namespaces")]
 
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|LOADING|NOTLEADER)"
 DISK_MB = 64
@@ -155,8 +156,8 @@ def write_until_refused(node, key_of, size=200_000):
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-@pytest.mark.parametrize("fsync, encrypted", [("always", False), ("everysec", True)])
-@pytest.mark.representative(fsync="always")
+@pytest.mark.parametrize("fsync, encrypted", [("always", False),
+                                              pytest.param("everysec", True, marks=pytest.mark.slow)])
 def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encrypted):
     keys = {KEY_FILE: write_keys(tmp_path / "keys", new_key())} if encrypted else {}
     node = lone_node({"storage.backend": backend, "raft.fsync": fsync, **keys})
@@ -192,8 +193,7 @@ def test_a_first_password_holds_although_the_full_disk_cannot_store_it():
     assert node.command("GET", "kept").startswith("NOAUTH")
 
 
-@pytest.mark.parametrize("backend", BACKENDS)
-@pytest.mark.representative(backend="segments")
+@pytest.mark.parametrize("backend", slow_except("segments", BACKENDS))
 def test_a_node_frees_the_log_that_fills_its_disk(backend):
     node = lone_node({"storage.backend": backend, "raft.checkpoint-bytes": "100mb"})
     for _ in range(2):
@@ -209,9 +209,8 @@ def test_a_backend_preallocates_nothing_that_the_reserve_would_have_to_cover(bac
     assert sum(file.stat().st_blocks * 512 for file in node.disk.inside().rglob("*")) < 1 << 20
 
 
-@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("backend", slow_except("segments", BACKENDS))
 @pytest.mark.parametrize("restart", [False, True])
-@pytest.mark.representative(backend="segments")
 def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
     node = lone_node({"storage.backend": backend})
 
@@ -319,8 +318,7 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
     wait_until("another leads", lambda: cluster.leader() is not node)
 
 
-@pytest.mark.parametrize("cluster", BACKENDS, indirect=True)
-@pytest.mark.representative(cluster="segments")
+@pytest.mark.parametrize("cluster", slow_except("segments", BACKENDS), indirect=True)
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     """A member starts on a full disk, follows, and catches up when there is space."""
     node = cluster.nodes[3]

@@ -16,6 +16,7 @@ from testing.ports import free_port
 from testing.resp import ok
 from testing.server import LOG_ENGINES, ConfiguredServer, Server
 from testing.shards import await_state
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 # With this library preloaded, the process kills itself at the sync with the number KIWI_FATAL_SYNC.
@@ -75,9 +76,8 @@ def kill_at_each_sync(node, tmp_path):
             return
 
 
-@pytest.mark.parametrize("source", ["own log", "own checkpoint", "backup"])
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.representative(engine="segments", source="own log")
+@pytest.mark.parametrize("source", slow_except("own log", ["own log", "own checkpoint", "backup"]))
+@pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
 def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
     old_key, log = new_key(), tmp_path / "log"
     keys = write_keys(tmp_path / "keys", old_key)

@@ -46,7 +46,7 @@ def begin_endless_save(node):
     assert node.command("BGSAVE") == "Background saving started"
 
 
-@pytest.mark.parametrize("peer", ["reference", *(pytest.param(name, marks=pytest.mark.soak)
+@pytest.mark.parametrize("peer", ["reference", *(pytest.param(name, marks=pytest.mark.suite("clients"))
                                                  for name in ("valkey", "redis"))])
 def test_other_servers_load_the_same_data(node, client, start_reference, tmp_path, peer):
     """The reference server is too old for hash fields with a TTL."""
@@ -172,6 +172,7 @@ def test_a_node_that_must_not_write_the_file_says_so(start_node, tmp_path, reaso
     assert await_save(node) == "err" and not rdb_file(node).exists()
 
 
+@pytest.mark.needs("namespaces")
 def test_a_save_leaves_room_for_the_log():
     """The values compress in the log and the checkpoint, but not in the RDB file."""
     node = SmallDiskServer(SmallDisk(64)).start()

@@ -1,4 +1,4 @@
-"""`make suite NAME=upgrade`: upgrades clusters of the last release to this build, node by node, and rolls them back.
+"""Upgrades clusters of the last release to this build, node by node, and rolls them back.
 
 golden_test.py covers the files of that release. These tests add its messages, and the state of members and shards.
 """
@@ -10,15 +10,27 @@ from testing import paths
 from testing.cluster import wait_equal
 from testing.ctl import ctl, succeeded
 from testing.mixed_load import MixedLoad
-from testing.resp import ok
+from testing.resp import error_of, ok
 from testing.shards import SLOTS
 from testing.upgrades import HOLD, feature_level, restart_with, supported_level
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.suite("durability")
 CHECKOUT = paths.ROOT / ".cache" / "last-release"
 RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
+NEW_SETTING = ("CONFIG", "SET", "maxmemory-evict-databases", 1)
 CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
+
+
+def observe(golden, client):
+    """Gives expiry times relative to one of them, because changes of the leader shift them all (decision 013)."""
+    seen = golden["observe"](client) | CHANGED_BY_THE_LOAD
+    origin = seen["PEXPIRETIME string:expiring"]
+    assert abs(origin - golden["FAR_FUTURE_MS"]) < 60_000
+    for name, reply in seen.items():
+        if "EXPIRETIME" in name:
+            seen[name] = [ms - origin if ms > 0 else str(ms) for ms in (reply if isinstance(reply, list) else [reply])]
+    return seen
 
 
 def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
@@ -26,7 +38,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
     cluster = start_cluster(binary=RELEASED)
     with cluster.wait_serving().client() as client:
         golden["send"](client, (*golden["first_commands"](), *golden["after_checkpoint"]()))
-        expected = golden["observe"](client) | CHANGED_BY_THE_LOAD
+        expected = observe(golden, client)
     for node in cluster.servers:
         node.args[HOLD] = feature_level(node)
     with MixedLoad(cluster.servers, seed) as load:
@@ -39,8 +51,10 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
                 restart_with(node, binary)
                 succeeded(ctl("status", "--wait", node=node))
                 succeeded(ctl("transfer", node.id, node=node))
+                if binary != RELEASED:
+                    assert "feature level" in error_of(node.command(*NEW_SETTING))
                 with node.client() as client:
-                    assert golden["observe"](client) | CHANGED_BY_THE_LOAD == expected
+                    assert observe(golden, client) == expected
                     golden["send"](client, golden["random_commands"]())
                 load.await_progress()
         for node in cluster.servers:
@@ -48,6 +62,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
             restart_with(node, paths.kiwi_server())
             cluster.wait_serving()
         wait_until("the level is that of this build", lambda: feature_level(node) == supported_level(node))
+        ok(node.command(*NEW_SETTING))
     wait_equal(cluster.servers)
 
 

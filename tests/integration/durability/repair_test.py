@@ -1,8 +1,7 @@
 """Damage to one disk loses no acknowledged write: a member repairs itself, and a single node has all data or refuses.
 
-`make suite NAME=damage` runs every kind of damage on every kind of file (docs/operations.md, "Damaged files").
+`make verify NAME=durability` runs every kind of damage on every kind of file (docs/operations.md, "Damaged files").
 """
-import random
 import re
 import shutil
 
@@ -29,13 +28,6 @@ KINDS = {"newest segment": {}, "older segment": {}, "checkpoint": {}, "data-labe
          "leveldb checkpoint table": {"storage.backend": "leveldb"}}
 SITUATIONS = ("leader", "follower", "leader with lag", "follower with lag", "single", "running leader",
               "running single")
-
-
-@pytest.fixture
-def chance(request):
-    """Only the whole table damages other offsets in each run."""
-    soaks = request.node.get_closest_marker("soak")
-    return random.Random(request.getfixturevalue("seed") if soaks else request.config.option.seed or 1)
 
 
 class Data:
@@ -192,7 +184,7 @@ def is_in_table(kind, situation):
     return not (kind.endswith(("write-ahead log", "manifest")) and "running" in situation)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("durability")
 @pytest.mark.parametrize("kind, situation", [(k, s) for k in KINDS for s in SITUATIONS if is_in_table(k, s)])
 def test_whole_table(kind, situation, chance, tmp_path):
     run_table(kind, situation, DAMAGES, chance, tmp_path)

@@ -1,6 +1,6 @@
 """Whatever a server writes can be read back, and the copy then behaves like the original.
 
-The random tests run one fixed seed. `make suite NAME=roundtrip` runs them with ever new seeds.
+The random tests run one fixed seed. `make verify NAME=durability` runs them with ever new seeds.
 """
 import contextlib
 import random
@@ -18,6 +18,7 @@ from testing.redis_diff import comparable_scores, without_times
 from testing.replication import without_fields, without_redis_8
 from testing.resp import error_of, fetch_backup, ok, pairs
 from testing.server import ConfiguredServer, Server
+from testing.suites import by_depth
 
 DATABASES = 16
 NO_SYNC = {"raft.fsync": "no"}
@@ -209,10 +210,10 @@ def test_a_random_state_is_read_back(check, request, tmp_path):
     check(request.config.option.seed or 1, tmp_path)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("durability")
 @pytest.mark.parametrize("check", CHECKS)
 def test_many_random_states_are_read_back(check, request, seed, tmp_path):
-    end = time.monotonic() + request.config.option.seconds / len(CHECKS)
+    end = time.monotonic() + (request.config.option.seconds or by_depth(180, 600)) / len(CHECKS)
     while time.monotonic() < end:
         print(f"--seed={seed}")
         folder = tmp_path / str(seed)

@@ -22,6 +22,7 @@ import pytest
 from testing.load import Torn, Writer
 from testing.resp import as_dict, ok
 from testing.server import FAULTS, LOG_ENGINES, REPORT_UNKNOWN
+from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
 MOMENTS = ("chunks", "staged", "installed", "checkpoint", "staged", "sender", "both", "leadership")
@@ -205,10 +206,9 @@ class Rounds:
         self.acked += sum(w.acked - w.first + 1 for w in self.writers)
 
 
-@pytest.mark.parametrize("engine, kills", [pytest.param("segments", 16, marks=pytest.mark.slow),
-                                           pytest.param("segments", 80, marks=pytest.mark.soak),
-                                           *(pytest.param(engine, kills, marks=mark) for engine in LOG_ENGINES[1:]
-                                             for kills, mark in ((4, pytest.mark.slow), (24, pytest.mark.soak)))])
+@pytest.mark.suite("durability")
+@pytest.mark.parametrize("engine, kills", [("segments", by_depth(16, 80)),
+                                           *((engine, by_depth(4, 24)) for engine in LOG_ENGINES[1:])])
 def test_interrupted_snapshots_leave_the_old_state_or_the_new(start_cluster, engine, kills, seed):
     options = {"raft.snapshot-bytes-per-second": BYTES_PER_SECOND, "storage.backend": engine}
     rounds = Rounds(start_cluster(FAULTS | REPORT_UNKNOWN | options), seed)

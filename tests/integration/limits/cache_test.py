@@ -11,6 +11,7 @@ from testing.contexts import LIBRARY, SCRIPT, in_multi
 from testing.exposition import scrape, value
 from testing.ports import free_port
 from testing.resp import encode, info, ok
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 
@@ -24,8 +25,7 @@ def commits_of(client, commands):
     return client.pipeline(commands), figure(client, "raft_commit_index") - before
 
 
-@pytest.mark.parametrize("read_mode", ["lease", "readindex"])
-@pytest.mark.representative(read_mode="lease")
+@pytest.mark.parametrize("read_mode", slow_except("lease", ["lease", "readindex"]))
 def test_expiry_keeps_up_under_one_hash_tag(start_cluster, read_mode):
     cluster = start_cluster({"raft.read-mode": read_mode, "raft.fsync": "no"})
     client = cluster.leader().client()
@@ -97,8 +97,7 @@ def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, poli
     assert figure(client, "evicted_keys") > 10_000 and client.command("EXISTS", *hot) >= 198
 
 
-@pytest.mark.parametrize("policy", ["allkeys-lrm", "volatile-lrm"])
-@pytest.mark.representative(policy="allkeys-lrm")
+@pytest.mark.parametrize("policy", slow_except("allkeys-lrm", ["allkeys-lrm", "volatile-lrm"]))
 def test_only_writes_keep_a_key_in_an_lrm_cache(start_node, policy):
     client = start_node({"maxmemory": "4mb", "maxmemory-policy": policy, "maxmemory-samples": 64}).client()
     client.pipeline([("SETEX", key, 1000, 1) for key in ("read", "written")])
@@ -158,8 +157,7 @@ def test_a_deferred_read_does_not_see_the_later_writes_of_its_pipeline(client):
     assert [sum(map(int, values)) for values in replies[1::2]] == [1, 1, 2, 2, 3, 3, 4, 4, 5, 5]
 
 
-@pytest.mark.parametrize("through", ["node", "follower", "shard"])
-@pytest.mark.representative(through="follower")
+@pytest.mark.parametrize("through", slow_except("follower", ["node", "follower", "shard"]))
 def test_watches_and_read_only_scripts_share_the_commits_of_their_pipeline(request, start_shards, through):
     key = "k"
     if through == "shard":

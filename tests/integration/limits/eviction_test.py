@@ -7,6 +7,7 @@ import pytest
 from testing import full_cache
 from testing.cluster import STEADY, wait_equal
 from testing.resp import RespError, info
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 LIMIT = 8_000_000
@@ -156,8 +157,7 @@ def test_a_key_keeps_its_history_when_its_encoding_changes(start_node):
         assert client.command("TTL", key) > 0, key
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.representative(size=1)
+@pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_a_queue_beside_a_full_cache_loses_no_job(start_cluster, size):
     pop_and_reserve = """local job = redis.call('LPOP', KEYS[1])
                          redis.call('ZADD', KEYS[2], ARGV[1], job)

@@ -15,6 +15,7 @@ import pytest
 from testing.processes import SPAWN
 from testing.resp import Client, RespError, encode
 from testing.server import Server
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 OPTIONS = {"maxmemory": "256mb", "client-output-buffer-limit": "normal 256mb 0 0"}
@@ -171,6 +172,6 @@ def test_a_quiet_client_is_served_beside_hostile_ones(chance):
     attack(1, 4, chance)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("limits")
 def test_memory_and_descriptors_stay_flat(chance, pytestconfig):
-    attack(pytestconfig.option.seconds, 20, chance)
+    attack(pytestconfig.option.seconds or by_depth(180, 1800), by_depth(6, 20), chance)

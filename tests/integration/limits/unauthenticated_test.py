@@ -13,6 +13,7 @@ from testing import certificates
 from testing.contexts import in_multi
 from testing.ports import free_port
 from testing.resp import Client, encode, error_of, ok
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 # Ten failures are free, and each further one costs 0.1 s. A busy machine only makes them slower.
@@ -36,8 +37,7 @@ def slowed():
 
 @pytest.mark.parametrize("reconnects", [False, True], ids=["pipelined", "reconnecting"])
 @pytest.mark.parametrize("login", [("AUTH",), ("HELLO", 2, "AUTH")], ids=["auth", "hello"])
-@pytest.mark.parametrize("sentinel", [False, True], ids=["data", "sentinel"])
-@pytest.mark.representative(sentinel=False)
+@pytest.mark.parametrize("sentinel", slow_except(False, [False, True]), ids=["data", "sentinel"])
 def test_guessed_passwords_are_slowed(node, sentinel, login, reconnects):
     port, user = (node.args["network.sentinel-port"], "default") if sentinel else (node.port, "admin")
     guesses = [(*login, user, f"guess{i}") for i in range(GUESSES)] + [(*login, user, "right")]
@@ -97,8 +97,7 @@ def send_request(port, token, tls=None):
     return sock
 
 
-@pytest.mark.parametrize("https", [False, True], ids=["http", "https"])
-@pytest.mark.representative(https=False)
+@pytest.mark.parametrize("https", slow_except(False, [False, True]), ids=["http", "https"])
 def test_guessed_tokens_are_slowed_and_lock_nobody_out(start_node, https):
     port, tls = free_port(), certificates.client_context() if https else None
     start_node({"metrics.port": port, "metrics.token": "right", "metrics.tls": "yes" if https else "no"}, tls=https)

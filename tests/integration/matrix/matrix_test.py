@@ -16,6 +16,7 @@ from testing import paths
 from testing.plugin import CELLS
 from testing.resp import info
 from testing.server import Reference
+from testing.suites import by_depth
 
 SLICE_SEED = 1
 
@@ -45,7 +46,7 @@ class Matrix:
 
 
 def report(cell, layout, scenario, mismatches, seed):
-    replay = ["/usr/bin/python3", "-m", "pytest", "tests/integration/matrix", "--soak", f"--seed={seed}",
+    replay = ["/usr/bin/python3", "-m", "pytest", "tests/integration/matrix", "--suite=commands", f"--seed={seed}",
               f"--build-dir={paths.build_dir}", "-k", f"{cell.condition}-{layout}",
               f"--cell=^{re.escape(str(cell))}$"]
     lines = [f"{cell}: {compare.condensed(scenario.args)[:300]} as {scenario.user} in RESP{scenario.protocol}"]
@@ -86,7 +87,7 @@ def pytest_generate_tests(metafunc):
     # Each condition runs on one node, and each layout without a condition.
     metafunc.parametrize("condition, layout", [
         pytest.param(condition, layout,
-                     marks=[timeout] + [pytest.mark.representative(layout="standalone")] * (condition != "none"))
+                     marks=[timeout] + [pytest.mark.slow] * (condition != "none" and layout != "standalone"))
         for condition, layout in PARTS])
 
 
@@ -95,7 +96,8 @@ def test_a_slice(pytestconfig, condition, layout):
     run_cells(condition, layout, SLICE_SEED if option.seed is None else option.seed, option.cell, option.cells)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("commands")
 @pytest.mark.parametrize("condition, layout", PARTS)
 def test_every_pair(pytestconfig, condition, layout, seed):
-    run_cells(condition, layout, seed, pytestconfig.option.cell, None)
+    pattern = pytestconfig.option.cell
+    run_cells(condition, layout, seed, pattern, None if pattern else by_depth(500, None))

@@ -292,6 +292,7 @@ def test_a_stalled_file_costs_only_counted_lines():
     ok(client.command("FLUSHALL"))  # The node stops although nobody takes this line.
 
 
+@pytest.mark.needs("namespaces")
 def test_lines_wait_for_space_on_a_full_disk():
     disk = SmallDisk(1)
     node = audited(SmallDiskServer(disk), {"storage.backend": "memory", "log.audit-file": disk.folder / "audit"})

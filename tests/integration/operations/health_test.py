@@ -353,6 +353,7 @@ def test_certificates_that_expire_or_cannot_be_loaded_are_warnings(tmp_path):
 
 
 @pytest.mark.probed
+@pytest.mark.needs("namespaces")
 def test_a_disk_is_low_before_it_is_full():
     disk = SmallDisk(256)
     node = SmallDiskServer(disk, {"metrics.port": free_port()}).start()
@@ -717,7 +718,6 @@ def test_a_single_node_says_that_it_replays(systemd):
 
 
 @pytest.mark.parametrize("sharded", [False, True], ids=["standalone", "shard"])
-@pytest.mark.representative(sharded=False)
 def test_clients_overlap_the_end_of_a_replay(sharded):
     """Most components start after the replay, while clients are served. ThreadSanitizer checks what they share."""
     node = lone_node({"cluster-enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"} if sharded else {})

@@ -17,6 +17,7 @@ from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FIXED_POOLS, LONE_WORKER
+from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "poison.md"
@@ -108,8 +109,7 @@ def other_writes(servers):
 
 
 @pytest.mark.parametrize("effect", ["segfault", pytest.param("hang", marks=pytest.mark.slow)])
-@pytest.mark.parametrize("target", ["single", "leader", "follower"])
-@pytest.mark.representative(target="follower")
+@pytest.mark.parametrize("target", slow_except("follower", ["single", "leader", "follower"]))
 def test_service_returns_without_an_operator(start_cluster, target, effect):
     cluster = start_cluster(POISON, 1 if target == "single" else 3)
     with other_writes(cluster.servers):
@@ -378,8 +378,7 @@ def test_an_acknowledged_record_is_not_skipped_without_consent(start_node):
     wait_until("it has the key", lambda: call(node, [("AUTH", "secret"), ("GET", "poison:segfault")]) == b"1")
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.representative(size=1)
+@pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
     conf = Page(OPERATIONS.read_text()).conf
     alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)

@@ -8,6 +8,7 @@ from testing.ctl import ctl, on_raft_ports, recover, succeeded
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import ok
 from testing.server import Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 PASSWORD = "a password"
@@ -122,8 +123,7 @@ OF_ONE = [*ANY, Operator.damage_log]
 OF_THREE = [*ANY, Operator.lose_disk, Operator.replace, Operator.lose_quorum]
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.representative(size=1)
+@pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_a_cluster_outlasts_all_procedures(start_cluster, secure, tmp_path, chance, size):
     cluster = start_cluster(secure, size, tls=True)
     Operator([cluster], ["key"], tmp_path, chance).follow(OF_ONE if size == 1 else OF_THREE)

@@ -85,11 +85,11 @@ def roll(cluster, gate, binary):
 @pytest.mark.parametrize("gate", [await_status, await_readyz])
 def test_a_rolling_restart_fails_no_write(start_cluster, pytestconfig, chance, gate):
     cluster = start_cluster(STEADY, metrics=True)
-    fill(cluster, pytestconfig.option.megabytes, chance)
+    fill(cluster, pytestconfig.option.megabytes or 50, chance)
     roll(cluster, gate, paths.kiwi_server())
 
 
 def test_status_gates_a_rolling_upgrade(start_cluster, pytestconfig, chance):
     cluster = start_cluster(STEADY)
-    fill(cluster, pytestconfig.option.megabytes, chance)
+    fill(cluster, pytestconfig.option.megabytes or 50, chance)
     roll(cluster, await_status, next_build())

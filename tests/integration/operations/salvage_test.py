@@ -7,6 +7,7 @@ from testing import paths
 from testing.checkpoints import make_unloadable
 from testing.resp import ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "salvage.md"
@@ -52,8 +53,7 @@ class Drill:
             wait_until(f"{node} has the data", lambda: node.ask("MGET", *data) == list(data.values()))
 
 
-@pytest.mark.parametrize("size", [1, 3])
-@pytest.mark.representative(size=1)
+@pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_the_guide_drops_one_key(tmp_path, size):
     drill = Drill(tmp_path, size)
     ok(drill.nodes[0].command("SET", "unloadable", 41))

@@ -14,6 +14,7 @@ from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import LOG_ENGINES, ConfiguredServer, Server
+from testing.suites import slow_except
 
 SECRET = "hush"  # Every secret of these tests contains this word.
 
@@ -117,8 +118,7 @@ def permissive_umask():
         os.umask(before)
 
 
-@pytest.mark.parametrize("backend", LOG_ENGINES)
-@pytest.mark.representative(backend="segments")
+@pytest.mark.parametrize("backend", slow_except("segments", LOG_ENGINES))
 def test_files_are_private(backend, tmp_path):
     top = tmp_path / "files"
     top.mkdir()

@@ -170,9 +170,9 @@ def test_a_malformed_target_stops_the_start(url, more, message):
     assert message in output and SECRET not in output
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_opentelemetry_decodes_the_spans(collector, start_cluster):
-    """`make suite NAME=otlp` installs OpenTelemetry's own decoder, which Debian lacks."""
+    """`make verify NAME=slow` installs OpenTelemetry's own decoder, which Debian lacks."""
     cluster = start_cluster(STEADY | exporting(collector.url, 1), metrics=True)
     traced(cluster.followers()[0], ("SET", "a", 1), ("HGET", "a", "b"))
     with cluster.leader().client() as client:

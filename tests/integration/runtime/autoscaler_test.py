@@ -12,6 +12,7 @@ import pytest
 from testing.cluster import STEADY, Cluster
 from testing.resp import encode, info, ok, unanswered
 from testing.server import FAULTS, Server
+from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
 # The pool cannot grow, as during the cooldown after a failed growth.
@@ -289,8 +290,7 @@ def test_the_loops_are_limited_to_the_usable_cores():
 
 
 @pytest.mark.parametrize("command", ["RAFT.FETCH_BACKUP 0", "RAFT.CHECKPOINT", "SAVE"])
-@pytest.mark.parametrize("role", ["standalone", "follower"])
-@pytest.mark.representative(role="standalone")
+@pytest.mark.parametrize("role", slow_except("standalone", ["standalone", "follower"]))
 def test_a_wait_for_a_checkpoint_does_not_occupy_the_only_worker(start_node, start_cluster, role, command):
     node = start_node(ONE_WORKER) if role == "standalone" else start_cluster(ONE_WORKER).followers()[0]
     waiting, other = node.client(), node.client()

@@ -1,6 +1,5 @@
 """Search on three nodes: followers, snapshots, and a change of the leader."""
 import contextlib
-import signal
 
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.resp import error_of, ok
@@ -82,13 +81,13 @@ def test_a_node_is_not_ready_without_the_indexes_that_it_has_caught_up_on(start_
 
     # The node must not learn of the index before its indexer is stalled.
     for server in (leader, running):
-        server.process.send_signal(signal.SIGSTOP)
+        server.pause()
     try:
         restarted.start(wait=False)
         wait_until("the indexer is stalled", lambda: isinstance(restarted.ask("FAULT.INJECT", "stalled-indexer"), int))
     finally:
         for server in (leader, running):
-            server.process.send_signal(signal.SIGCONT)
+            server.resume()
     wait_condition(restarted, "index-loading")
     assert restarted.status()["ready"] == "no" and "index-loading" not in running.conditions()
     ok(restarted.command("FAULT.CLEAR"))

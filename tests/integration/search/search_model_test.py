@@ -13,6 +13,7 @@ from search_model import FIELDS, METRICS, Aggregation, Index, Query, Stored, has
 from testing.cluster import STEADY, Cluster
 from testing.resp import RespError, ok
 from testing.shards import ENDED, Shards, key_slot, migrate_command, migrations
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 GROUPS = 12  # The keys of a group share a slot, so that one command or transaction may use several of them.
@@ -276,8 +277,8 @@ class Run:
         assert self.counts["queries with matches"] > self.counts["other queries"]
 
 
-@pytest.mark.parametrize("shards, nodes", [(1, 1), (1, 3), (3, 1), pytest.param(2, 3, marks=pytest.mark.slow)])
-@pytest.mark.representative(nodes=1)
+@pytest.mark.parametrize("shards, nodes", [(1, 1), (3, 1), pytest.param(1, 3, marks=pytest.mark.slow),
+                                           pytest.param(2, 3, marks=pytest.mark.slow)])
 def test_queries_agree_with_the_model(chance, shards, nodes):
     Run(chance, shards, nodes, keys=180).play()
 
@@ -293,8 +294,8 @@ def test_the_model_notices_a_stale_index(chance):
             run.step()
 
 
-@pytest.mark.soak
+@pytest.mark.suite("consensus")
 @pytest.mark.parametrize("keys", [180, 12_000])  # With the larger number, a flood exceeds what a query takes on itself.
 @pytest.mark.parametrize("shards, nodes", [(1, 1), (1, 3), (3, 3)])
 def test_queries_agree_with_the_model_for_long(chance, pytestconfig, shards, nodes, keys):
-    Run(chance, shards, nodes, keys).play(pytestconfig.option.seconds)
+    Run(chance, shards, nodes, keys).play(pytestconfig.option.seconds or by_depth(15, 60))

@@ -443,6 +443,7 @@ def test_queries_wait_for_a_build(node, client):
     assert as_dict(node.command("FT.INFO", "i"))["indexing"] == 0 and count(node) == MANY - 1
 
 
+@pytest.mark.needs("namespaces")
 def test_a_build_pauses_while_the_container_is_short_of_memory():
     node = Server()
     start_after(node, limit_memory(1 << 40))

@@ -8,8 +8,9 @@ import pytest
 from testing.cluster import STEADY
 from testing.resp import ok
 from testing.shards import key_slot
+from testing.suites import by_depth
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.suite("consensus"), *by_depth([], [pytest.mark.exclusive])]
 DOCUMENT_BYTES = 8192
 GROUPS = 64
 PATIENCE_SECONDS = 600
@@ -19,7 +20,7 @@ CREATE = ("FT.CREATE", "docs", "ON", "JSON", "PREFIX", 1, "doc:", "SCHEMA", "$.n
 
 @pytest.fixture
 def count(pytestconfig):
-    return (pytestconfig.option.megabytes << 20) // DOCUMENT_BYTES
+    return ((pytestconfig.option.megabytes or by_depth(128, 2048)) << 20) // DOCUMENT_BYTES
 
 
 def document(n):

@@ -11,6 +11,7 @@ from testing.ctl import ctl, on_raft_ports, recover, refusal, succeeded
 from testing.ports import free_port
 from testing.resp import ok
 from testing.shards import await_state, key_slot, raft_address, start_uninitialized
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed(writes=False)
@@ -171,8 +172,7 @@ def test_wrong_addresses_change_nothing(start_shards):
     await_state(two, "waiting")
 
 
-@pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.representative(index=1)
+@pytest.mark.parametrize("index", slow_except(1, [0, 1]))
 def test_shard_that_moves_with_an_older_disk_does_not_serve(start_shards, tmp_path, index):
     shards = start_shards()
     older = shards.leader(index)

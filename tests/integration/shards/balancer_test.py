@@ -95,7 +95,7 @@ def test_ill_node_scores_low_and_dead_one_is_replaced(start_shards):
     wait_until("the spare has the data", lambda: spare.ask("DEBUG", "DIGEST") == digest)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_replicas_and_leaders_spread_over_hosts(start_shards):
     shards = start_shards(shards=2, nodes=3, args=QUICK | {"raft.replication-factor": 3})
     # Both leaders run on the host "a", and so does a follower of the second shard.
@@ -117,7 +117,7 @@ def test_replicas_and_leaders_spread_over_hosts(start_shards):
     wait_until("nothing is left to do", lambda: rows(shards, "PLAN") == [])
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_next_first_leader_replaces_the_dead_one_by_a_restarted_spare(start_shards):
     shards = start_shards(shards=1, nodes=3, args=QUICK)
     spare = add_spare(shards)

@@ -13,6 +13,7 @@ from testing.cluster import STEADY
 from testing.paths import is_sanitized
 from testing.resp import RespError, encode, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
+from testing.suites import by_depth
 from testing.upgrades import HOLD, LEVEL, finalize_upgrade, next_build, unpin
 from testing.wait import join_all, wait_until
 
@@ -158,7 +159,8 @@ def test_large_keys_migrate_under_load(start_shards):
         migrate_under_load(shards, kind, 6 << 20)
 
 
-@pytest.mark.soak
+@pytest.mark.suite("slow", full=True)
+@pytest.mark.exclusive
 @pytest.mark.parametrize("kind", KINDS[:4])
 def test_a_gigabyte_migrates_under_load(start_shards, kind):
     migrate_under_load(start_shards(balanced=False), kind, 1 << 30)
@@ -363,9 +365,9 @@ def test_random_writes_give_the_same_data_on_the_target(start_shards, seed):
     migrate_under_random_writes(start_shards(balanced=False), seed, rounds=4)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_many_random_writes_give_the_same_data_on_the_target(start_shards, seed):
-    migrate_under_random_writes(start_shards(balanced=False), seed, rounds=100)
+    migrate_under_random_writes(start_shards(balanced=False), seed, rounds=by_depth(20, 100))
 
 
 # --- events ---

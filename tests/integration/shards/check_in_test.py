@@ -15,6 +15,7 @@ from testing.exposition import get
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, ok
 from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status, start_uninitialized
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed(writes=False)
@@ -77,8 +78,7 @@ def test_cluster_mode_is_turned_on_node_by_node(start_cluster):
         server.start()
 
 
-@pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.representative(index=1)
+@pytest.mark.parametrize("index", slow_except(1, [0, 1]))
 def test_older_directory_serves_no_moved_slots(start_shards, tmp_path, index):
     shards = start_shards()
     older, other = shards.leader(index), shards.leader(1 - index)
@@ -129,8 +129,7 @@ def test_witness_logs_a_migration_between_two_other_shards(start_shards, tmp_pat
     await_state(restart(two, tmp_path / "disk"), "needs-recovery")
 
 
-@pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.representative(index=0)
+@pytest.mark.parametrize("index", slow_except(0, [0, 1]))
 def test_older_shard_revives_no_deleted_user(start_shards, tmp_path, index):
     shards = start_shards()
     older, other = shards.leader(index), shards.leader(1 - index)
@@ -399,8 +398,7 @@ def test_shards_take_no_backup_with_other_databases(start_shards, node, tmp_path
     assert "database 0" in refusal(try_recover(start_shards().servers, "--from", tmp_path / "file", "--yes"))
 
 
-@pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.representative(index=1)
+@pytest.mark.parametrize("index", slow_except(1, [0, 1]))
 def test_copy_of_a_running_shard_never_takes_over(start_shards, index):
     shards = start_shards()
     original, other = shards.leader(index), shards.leader(1 - index)
@@ -540,8 +538,7 @@ def test_plan_of_a_restore_names_the_slots_that_it_leaves(start_shards, tmp_path
     assert "does not have the hash" in refusal(result) and "leaves the slots 8000-8191," in result.stdout
 
 
-@pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.representative(index=1)
+@pytest.mark.parametrize("index", slow_except(1, [0, 1]))
 def test_wiped_shard_is_uninitialized_and_never_a_second_owner(start_shards, index):
     shards = start_shards()
     wiped, other = shards.leader(index), shards.leader(1 - index)

@@ -242,7 +242,7 @@ def test_other_shards_continue_without_the_first():
     assert masters(one)[-1] == (11000, SLOTS - 1, new.port)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_shard_without_a_majority_takes_down_only_its_slots(start_shards):
     shards = start_shards(nodes=3, args=STEADY)
     keys = [shards.key_on(i) for i in range(2)]
@@ -262,7 +262,7 @@ def test_shard_without_a_majority_takes_down_only_its_slots(start_shards):
         shards.await_agreement()
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_all_members_must_be_cluster_enabled(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     mixed = shards.new_cluster(nodes=3)
@@ -273,7 +273,7 @@ def test_all_members_must_be_cluster_enabled(start_shards):
     assert re.search(refusal, error_of(mixed.nodes[1].command("SHARD", "BALANCER", "OFF")))
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_directory_follows_members_and_addresses(start_shards):
     shards = start_shards(tls=True)
     one, two = shards.servers

@@ -53,7 +53,7 @@ def test_target_evicts_only_what_its_policy_allows(start_shards):
     assert source.command("EXISTS", *tagged(large, 150)) == target.command("EXISTS", *tagged(own, 150)) == 150
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_shard_with_few_expiring_keys_is_no_cache(start_shards):
     shards = start_shards(2)
     first, second = shards.leader(0), shards.leader(1)

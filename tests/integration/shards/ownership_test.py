@@ -219,7 +219,7 @@ def test_counters_are_exact_while_their_slot_moves_back_and_forth(shards):
         assert int(shards.command("GET", key)) == total.result() > 0
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_followers_skip_the_same_writes_and_redirect_without_a_majority(start_shards):
     shards = start_shards(nodes=3, balanced=False, args=STEADY)
     source, target = shards.leader(0), shards.leader(1)

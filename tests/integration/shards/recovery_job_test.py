@@ -15,6 +15,7 @@ from testing.keys import KEY_FILE, new_key, write_keys
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import FAULTS, PROCESS_SECONDS
+from testing.suites import by_depth
 from testing.wait import wait_until
 
 SLOW_SNAPSHOTS = {"raft.snapshot-bytes-per-second": "256kb"}
@@ -210,7 +211,8 @@ def test_a_node_that_misses_the_new_generation_joins_it_later(start_shards, fold
     wait_until("the node serves without an operator", lambda: late.status().get("state") == "serving")
 
 
-@pytest.mark.parametrize("rounds", [pytest.param(3, marks=pytest.mark.slow), pytest.param(50, marks=pytest.mark.soak)])
+@pytest.mark.slow
+@pytest.mark.parametrize("rounds", [by_depth(3, 50)])
 def test_an_interrupted_restore_ends_with_all_shards_or_none(start_shards, folder, chance, rounds):
     shards = start_shards(3, 3)
     keys = save_and_spoil(shards, folder)

@@ -11,6 +11,7 @@ from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succe
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 KEYS = {f"key{i}": f"value{i}".encode() for i in range(200)}
@@ -148,8 +149,7 @@ def test_all_shards_roll_back_to_a_time_although_one_was_idle(shards, tmp_path):
     assert contents(shards) == KEYS
 
 
-@pytest.mark.parametrize("wiped", [False, True])
-@pytest.mark.representative(wiped=False)
+@pytest.mark.parametrize("wiped", slow_except(False, [False, True]))
 def test_all_shards_roll_back(shards, folder, wiped):
     cluster_id = shards.servers[0].status()["cluster_id"]
     shards.migrate(0, 1, 0, 2000)
@@ -181,8 +181,7 @@ def test_another_cluster_takes_the_backup_in_its_own_layout(start_shards, folder
     assert [server.status()["generation"] for server in original.servers] == [1, 1]
 
 
-@pytest.mark.parametrize("lost", [0, 1])
-@pytest.mark.representative(lost=0)
+@pytest.mark.parametrize("lost", slow_except(0, [0, 1]))
 def test_a_restore_needs_no_password_and_revives_none(start_shards, folder, lost):
     shards = start_shards(2)
     first, server, key = shards.servers[0], shards.servers[lost], shards.key_on(lost)
@@ -345,7 +344,7 @@ def test_hold_delays_the_handover_until_it_ends(start_shards, tmp_path):
     assert target.command("STRLEN", key) == 100_000
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encrypted):
     shards = start_shards(3, args={KEY_FILE: write_keys(tmp_path / "key", new_key())} if encrypted else {})

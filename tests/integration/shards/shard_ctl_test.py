@@ -151,7 +151,7 @@ def test_local_shards_keep_their_slots_when_they_start_again(tmp_path):
     assert other.returncode == 1 and "--shards 2 --nodes 1" in other.stderr, other
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_migration_is_repeated_after_a_failover_and_ends_if_its_target_is_unreachable(start_shards):
     shards = start_shards(shards=2, nodes=3, balanced=False, args=STEADY)
     fill(shards)
@@ -177,7 +177,7 @@ def test_a_migration_is_repeated_after_a_failover_and_ends_if_its_target_is_unre
     assert [shards.command("GET", key) for key in KEYS] == [key.encode() for key in KEYS]
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_commands_work_beside_the_running_balancer(start_shards):
     shards = start_shards(shards=2, args={"shard.rest-ms": 100, "shard.migration-bytes": "64kb"})
     fill(shards)
@@ -191,7 +191,7 @@ def test_commands_work_beside_the_running_balancer(start_shards):
     check(shards, 2)
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_rebalance_fails_if_a_full_shard_leaves_the_data_uneven(start_shards):
     shards = start_shards(shards=2)
     first = shards.leader(0)
@@ -203,7 +203,7 @@ def test_rebalance_fails_if_a_full_shard_leaves_the_data_uneven(start_shards):
     assert full.returncode == 1 and "shard 2 is too full" in full.stderr, full
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_member_without_cluster_enabled_is_unhealthy_and_does_not_lead(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     cluster, first = shards.clusters[0], shards.leader(0)

@@ -134,7 +134,7 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
         assert running.process.wait(60) == 1
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
     shards = start_shards(2, nodes=3)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
@@ -151,7 +151,7 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
     assert {key: int(shards.command("GET", key)) for key in counts} == counts
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
     shards = start_shards(2)
     with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
@@ -161,7 +161,7 @@ def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
         running.await_line("may lack its last writes")
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_path):
     shards, keys = start_shards(2), 200_000
     ok(reference.command("DEBUG", "POPULATE", keys))
@@ -217,7 +217,7 @@ def test_all_shards_are_found_without_info(start_shards, node):
     assert node.command("DBSIZE") == 2
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_shards, start_reference):
     shards = start_shards(1)
     follower = shards.add_shard(shards.new_cluster(3)).followers()[0]

@@ -184,7 +184,7 @@ def test_changes_while_shards_are_down(start_shards):
     assert user_names(third) == ["default", "found", "kept", "reborn"]
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 def test_changes_through_followers_and_failovers(start_shards):
     shards = start_shards(shards=2, nodes=3, balanced=False)
     for number in range(6):

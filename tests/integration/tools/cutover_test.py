@@ -14,6 +14,7 @@ from testing.ports import free_port
 from testing.replication import NO_DELAY, down_after_ms, follow, holds_writes, source_url, start_sentinels
 from testing.resp import as_dict, info, ok
 from testing.shards import SLOTS, form_valkey_cluster, key_slot, set_slot
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 DAY_MS = 24 * 3600_000
@@ -278,9 +279,8 @@ def test_the_promotion_of_a_late_replica_fails_the_cutover(node, master, start_r
         assert running.wait() == 2 and "a failover has promoted" in running.said()
 
 
-@pytest.mark.parametrize("cutover", [[], ["--cutover", "--no-watch"]], ids=["follow", "cutover"])
+@pytest.mark.parametrize("cutover", slow_except([], [[], ["--cutover", "--no-watch"]]), ids=["follow", "cutover"])
 @pytest.mark.parametrize("change", ["promoted", "adopted"])
-@pytest.mark.representative(cutover=[])
 def test_a_chained_replica_must_stay_in_the_tree(change, cutover, node, master, replica, start_reference, tmp_path):
     chained = start_reference()
     follow(chained, replica)
@@ -510,8 +510,7 @@ def test_any_node_of_a_cluster_names_it_for_unpause(node, start_reference):
     assert {info(server, "clients")["paused_actions"] for server in servers} == {"none"}
 
 
-@pytest.mark.parametrize("is_kiwi", [False, True])
-@pytest.mark.representative(is_kiwi=False)
+@pytest.mark.parametrize("is_kiwi", slow_except(False, [False, True]))
 def test_a_slot_that_moves_away_and_back_fails_the_import(is_kiwi, node, start_reference, start_shards, tmp_path):
     shards = start_shards(2) if is_kiwi else None
     servers = [shards.leader(0), shards.leader(1)] if is_kiwi else start_valkey_cluster(start_reference)

@@ -12,6 +12,7 @@ from testing.events import add_rule, events_in
 from testing.migration import as_importer, managed_url
 from testing.replication import NO_DELAY, differences, follow, source_url, start_sentinels
 from testing.resp import error_of, info, ok
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 LONG_AGO_MS = 1_000_000_000_000
@@ -235,8 +236,7 @@ def test_the_expected_pause_says_what_must_be_read_again(forbidden, keys, node, 
     assert f"{keys} keys are read again" in said if keys else "read again" not in said
 
 
-@pytest.mark.parametrize("is_kiwi", [False, True])
-@pytest.mark.representative(is_kiwi=False)
+@pytest.mark.parametrize("is_kiwi", slow_except(False, [False, True]))
 def test_the_permissions_in_the_guide_suffice(is_kiwi, node, start_reference, start_node):
     source = start_node() if is_kiwi else start_reference(NO_DELAY)
     rules = re.search(r"`(~\* .*?)`,\s+and on Kiwi also `(.*?)`", (paths.ROOT / "docs/guides/migrate.md").read_text())

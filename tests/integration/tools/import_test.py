@@ -16,6 +16,7 @@ from testing.migration import as_importer, managed_url, stall_under_pause, unrea
 from testing.ports import free_port
 from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
 from testing.resp import encode, info, pairs
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
@@ -156,8 +157,7 @@ def test_a_large_import_outlasts_the_connection_to_redis(node, start_reference):
     assert done.returncode == 0 and ours.command("DBSIZE") == 300_000, done
 
 
-@pytest.mark.parametrize("diskless", ["yes", "no"])
-@pytest.mark.representative(diskless="yes")
+@pytest.mark.parametrize("diskless", slow_except("yes", ["yes", "no"]))
 def test_an_import_follows_concurrent_writes(diskless, node, start_reference):
     """Kiwi has at the end what a replica of Redis has: some details of streams differ on all replicas."""
     replica = start_reference()
@@ -407,7 +407,7 @@ def test_a_node_of_kiwi_is_not_mistaken_for_its_cluster(cluster, start_cluster):
         assert run.process.wait(60) == 2 and "may lack its last writes" in run.said(), run.said()
 
 
-@pytest.mark.soak
+@pytest.mark.suite("clients")
 def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluster):
     acknowledged = dict.fromkeys(cluster.servers, 0)
 
@@ -428,7 +428,7 @@ def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluste
     assert {server: int(client.command("GET", f"n{server.id}")) for server in cluster.servers} == acknowledged
 
 
-@pytest.mark.soak
+@pytest.mark.suite("clients")
 def test_a_source_that_falls_silent_fails_the_import(node, start_reference):
     reference = start_reference(NO_DELAY)
     with Import(node, reference) as run:
@@ -493,8 +493,7 @@ def test_the_end_of_the_source_completes_nothing(node, start_reference):
     assert node.command("IMPORT", "STATUS")[1] == b"running"
 
 
-@pytest.mark.parametrize("psync", [True, False])
-@pytest.mark.representative(psync=True)
+@pytest.mark.parametrize("psync", slow_except(True, [True, False]))
 def test_following_fails_after_a_promotion(psync, node, start_reference, tmp_path):
     master, replica = start_reference(NO_DELAY), start_reference(NO_DELAY)
     follow(replica, master)
@@ -667,7 +666,7 @@ def test_a_source_that_a_failover_has_demoted_is_not_cut_over(node, start_refere
         assert run.cut_over() != 0, run.said()
 
 
-@pytest.mark.soak
+@pytest.mark.suite("clients")
 def test_a_cutover_waits_for_a_busy_source(node, start_reference):
     reference = start_reference({**NO_DELAY, "busy-reply-threshold": 10})
     with Import(node, reference, "--cutover", "--no-watch") as run, reference.client() as busy:

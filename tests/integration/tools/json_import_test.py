@@ -10,6 +10,7 @@ from testing.ctl import RunningImport, ctl, succeeded
 from testing.migration import as_importer, managed_url
 from testing.resp import encode, error_of, ok
 from testing.server import Reference
+from testing.suites import slow_except
 
 # CBOR and its text. The second line has examples from RFC 8949, and the later ones have typed arrays.
 DOCUMENTS = {
@@ -56,8 +57,7 @@ def test_documents_that_kiwi_cannot_read_are_listed(node, tmp_path):
     assert node.command("KEYS", "*") == [b"k0"]
 
 
-@pytest.mark.parametrize("psync", [True, False], ids=["psync", "scan without DUMP"])
-@pytest.mark.representative(psync=True)
+@pytest.mark.parametrize("psync", slow_except(True, [True, False]), ids=["psync", "scan without DUMP"])
 def test_an_import_follows_documents(node, start_node, tmp_path, psync):
     source = start_node()
     url = f"redis://127.0.0.1:{source.port}" if psync else managed_url([source], "dump")
@@ -90,7 +90,7 @@ def test_a_large_document_is_imported_whole(node, start_node):
     assert node.command("DEBUG", "DIGEST-VALUE", "k") == source.command("DEBUG", "DIGEST-VALUE", "k")
 
 
-@pytest.mark.soak
+@pytest.mark.suite("clients")
 def test_the_documents_of_kvrocks_are_imported(node):
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder])

@@ -63,6 +63,7 @@ def test_concurrent_adds_lose_no_key(keys):
     assert len(set(keys.read_text().split())) == 9
 
 
+@pytest.mark.needs("ptrace")
 def test_retire_survives_a_kill_at_each_sync(tmp_path, keys, start_node):
     node = start_node({KEY_FILE: write_keys(keys, NEW, OLD)})
     retired, trace = keys.with_name("keys.retired"), tmp_path / "trace"
@@ -82,6 +83,7 @@ def test_retire_survives_a_kill_at_each_sync(tmp_path, keys, start_node):
 
 
 @pytest.mark.parametrize("error, starts", [("EROFS", True), ("EINVAL", True), ("EIO", False)])
+@pytest.mark.needs("ptrace")
 def test_the_server_syncs_its_key_file_where_it_can(tmp_path, keys, start_node, error, starts):
     node = start_node({KEY_FILE: keys})  # It holds the directory, so a second server ends once it has its keys.
     for path in (keys, keys.parent):

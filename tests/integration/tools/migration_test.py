@@ -23,7 +23,7 @@ from testing.wait import join_all, wait_until
 HOUR_MS = 3600_000
 FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
 
-pytestmark = pytest.mark.soak
+pytestmark = pytest.mark.suite("clients")
 
 
 def start_peer(peer, args=None):
@@ -363,9 +363,10 @@ class PacedWriter(threading.Thread):
                 time.sleep(max(0, begin + self.batches * size / self.rate - time.monotonic()))
 
 
+@pytest.mark.exclusive
 def test_the_pause_is_short_however_large_the_data(node, chance, tmp_path, pytestconfig):
     """The pause lasts from the source's last reply to a writer until the import says that clients can move."""
-    keys, megabytes, rate = (pytestconfig.getoption(name) for name in ("keys", "megabytes", "rate"))
+    keys, megabytes, rate = pytestconfig.option.keys, pytestconfig.option.megabytes or 50, pytestconfig.option.rate
     source = start_peer("redis", {**NO_DELAY, "repl-timeout": 600})
     filler = source.client(timeout=600)
     ok(filler.command("CONFIG", "SET", "client-output-buffer-limit", "replica 4gb 0 0"))

@@ -10,6 +10,7 @@ from testing.checkpoints import make_unloadable
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.resp import TIMEOUT_SECONDS, encode, ok
 from testing.server import LOG_ENGINES
+from testing.suites import slow_except
 
 
 def refused(result):
@@ -33,8 +34,7 @@ def commands(folder, *options):
     return [line[line.index("user="):] for line in succeeded(ctl("log", folder, *options)).splitlines()]
 
 
-@pytest.mark.parametrize("engine", LOG_ENGINES)
-@pytest.mark.representative(engine="segments")
+@pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
 def test_the_tools_read_every_engine_and_change_nothing(start_node, tmp_path, engine):
     node = start_node({"raft.log-engine": engine, "raft.log-dir": tmp_path / "log"})
     ok(node.command("SET", "a", 1))

@@ -9,6 +9,7 @@ from testing.ctl import RunningImport, ctl, succeeded
 from testing.migration import managed_url
 from testing.resp import as_dict, info, ok
 from testing.server import Reference
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 HASHES = ("hashes PREFIX 2 a: b: LANGUAGE german SCORE 0.5 STOPWORDS 1 der SCHEMA t AS tag TAG SEPARATOR ; "
@@ -27,8 +28,7 @@ def definitions(server):
             for name, fields in infos.items()}
 
 
-@pytest.mark.parametrize("sharded", [False, True], ids=["one node", "shards"])
-@pytest.mark.representative(sharded=False)
+@pytest.mark.parametrize("sharded", slow_except(False, [False, True]), ids=["one node", "shards"])
 def test_a_cutover_leaves_the_indexes_of_the_source(start_node, start_shards, tmp_path, sharded):
     source = start_node()
     target = start_shards(2).leader(1) if sharded else start_node()
@@ -88,7 +88,7 @@ def test_the_rdb_data_of_search_modules_is_skipped(node, tmp_path):
     assert node.command("KEYS", "*") == [b"k"]
 
 
-@pytest.mark.soak
+@pytest.mark.suite("clients")
 def test_the_indexes_of_kvrocks_are_imported(node):
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder])

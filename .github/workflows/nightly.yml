@@ -1,0 +1,50 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  verify:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [durability, consensus, sanitizers, commands, limits, slow, clients, fuzz, deploy, endurance]
+        target: [verify]
+        include:
+          - {target: check, suite: all}
+          - {target: check, suite: coverage}
+    name: ${{ matrix.target }} ${{ matrix.suite }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    container:
+      image: debian:12
+      # The suites mount file systems, and create namespaces and cgroups. An init process reaps orphaned servers.
+      options: --init --privileged
+    steps:
+      # The upgrade test builds the last release from the history, which the checkout action fetches only with git.
+      - name: Install git and make
+        run: |
+          apt-get update
+          apt-get install -y --no-install-recommends ca-certificates git make
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make ${{ matrix.target }} NAME=${{ matrix.suite }} DEPTH=full
+        env:
+          LAYOUTS: single=2048 cluster=1024 shards=512  # The default sizes of tests/scale exceed this runner's memory.
+      - name: Keep the logs of failed tests
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs-${{ matrix.suite }}
+          path: build*/test-logs/

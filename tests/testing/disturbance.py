@@ -1,0 +1,32 @@
+"""--disturb imitates an overloaded machine, on which a test that assumes an upper bound on time fails."""
+import contextlib
+import random
+import threading
+
+from testing import paths
+from testing.wait import join_all
+
+FREEZE_SECONDS_MAX = 0.2
+CALM_SECONDS_MAX = 2
+
+
+@contextlib.contextmanager
+def disturbed(supervisor):
+    """Slows the syncs of the supervisor's servers, and freezes one of them now and then."""
+    library = paths.build_dir / "tests" / "libslow_sync.so"
+    assert library.exists(), f"{library} is missing; `make build` makes it"
+    supervisor.environment["LD_PRELOAD"] = str(library)
+    done, chance = threading.Event(), random.SystemRandom()
+
+    def freeze():
+        while not done.wait(chance.uniform(0, CALM_SECONDS_MAX)):
+            if supervisor.servers:
+                chance.choice(supervisor.servers).freeze(chance.uniform(0, FREEZE_SECONDS_MAX))
+
+    freezer = threading.Thread(target=freeze, daemon=True)
+    freezer.start()
+    try:
+        yield
+    finally:
+        done.set()
+        join_all([freezer])
