@@ -64,9 +64,10 @@ def make_leader(cluster, node):
 @pytest.fixture
 def mixed():
     """Two native nodes and an emulated one. The emulated node leads, so that it never skips entries by a snapshot."""
-    cluster = Cluster({ELECTION: 3000, "storage.apply-work-limit": 200_000})
-    emulated = emulate(cluster.nodes[EMULATED_ID])
-    make_leader(cluster.start(), emulated)
+    cluster = Cluster({ELECTION: 3000, "storage.apply-work-limit": 200_000}).start()
+    # A node executes its own program again at the bootstrap, which qemu-user cannot follow.
+    cluster.nodes[EMULATED_ID].stop()
+    make_leader(cluster, emulate(cluster.nodes[EMULATED_ID]).start())
     return cluster
 
 
