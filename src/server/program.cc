@@ -233,8 +233,8 @@ void WarnIfOpenToAll(const AcceptorOptions& options, const acl::AclUsers& users)
   const auto is_local = [](const std::string& address) {
     return address == "localhost" || IsLoopbackAddress(address.substr(address.starts_with('-')));
   };
-  const auto& rules = users.Default()->rules;
-  if (options.protected_mode || !rules.nopass || !rules.on ||
+  const acl::AclUserRef user = users.Default();
+  if (options.protected_mode || !user->rules.nopass || !user->rules.on ||
       std::ranges::all_of(options.listener.bind, is_local))
     return;
   KIWI_LOG(kWarn,
