@@ -311,7 +311,7 @@ def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
         ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
         error = error_of(client.read())  # The deletion may look for its index between the two commands.
         assert "another index has replaced this one" in error or error == "Unknown index name"
-    assert count_documents(first) == 30
+    wait_until("the new index is built, with all its documents", lambda: count_documents(first) == 30)
 
 
 def test_dd_says_that_the_documents_are_gone_if_the_index_stays(start_shards):
