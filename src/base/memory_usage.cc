@@ -1,6 +1,7 @@
 #include "base/memory_usage.h"
 
 #include <malloc.h>
+#include <sys/resource.h>
 #include <sys/sysinfo.h>
 #include <unistd.h>
 
@@ -127,6 +128,7 @@ std::optional<Cgroup> FindTightestCgroup(const std::string& root) {
 struct ResidentMemory {
   uint64_t bytes = 0;
   uint64_t file_bytes = 0;  // a part of `bytes`
+  uint64_t mapped_bytes = 0;
 };
 
 ResidentMemory ReadResidentMemory() {
@@ -136,7 +138,9 @@ ResidentMemory ReadResidentMemory() {
   uint64_t shared = 0;
   statm >> size >> resident >> shared;
   const auto page_bytes = static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
-  return {.bytes = resident * page_bytes, .file_bytes = shared * page_bytes};
+  return {.bytes = resident * page_bytes,
+          .file_bytes = shared * page_bytes,
+          .mapped_bytes = size * page_bytes};
 }
 
 }  // namespace
@@ -169,18 +173,57 @@ std::optional<uint64_t> CgroupLimitBytes(const std::string& root) {
 
 uint64_t LimitBytes() { return std::min(PhysicalBytes(), CgroupLimitBytes().value_or(UINT64_MAX)); }
 
-std::optional<CgroupUsage> ReadCgroupUsage(const std::string& root) {
+std::optional<Usage> ReadCgroupUsage(const std::string& root) {
   const std::optional<Cgroup> group = FindTightestCgroup(root);
   if (!group) return std::nullopt;
   std::map<std::string, uint64_t> stat;
   std::ifstream file(group->folder + "/memory.stat");
   for (std::string name; file >> name;) file >> stat[name];
   const bool v1 = stat.contains("total_rss");
-  return CgroupUsage{.limit_bytes = group->limit_bytes,
-                     .unreclaimable_bytes = v1 ? stat["total_rss"] + stat["total_shmem"]
-                                               : stat["anon"] + stat["shmem"] + stat["sock"] +
-                                                     stat["kernel_stack"] + stat["pagetables"] +
-                                                     stat["slab_unreclaimable"]};
+  return Usage{.limit_bytes = group->limit_bytes,
+               .unreclaimable_bytes = v1 ? stat["total_rss"] + stat["total_shmem"]
+                                         : stat["anon"] + stat["shmem"] + stat["sock"] +
+                                               stat["kernel_stack"] + stat["pagetables"] +
+                                               stat["slab_unreclaimable"]};
+}
+
+uint64_t Usage::BytesAbove(uint64_t percent) const {
+  return unreclaimable_bytes - std::min(unreclaimable_bytes, limit_bytes / 100 * percent);
+}
+
+uint64_t Usage::BytesBelow(uint64_t percent) const {
+  const uint64_t mark = limit_bytes / 100 * percent;
+  return mark - std::min(mark, unreclaimable_bytes);
+}
+
+Usage ReadUsage() {
+  static const uint64_t limit = LimitBytes();
+  const Usage own{.limit_bytes = limit, .unreclaimable_bytes = PrivateBytes()};
+  if (own.unreclaimable_bytes < limit / 3) return own;
+  Usage all = own;
+  if (limit < PhysicalBytes()) {
+    all = ReadCgroupUsage().value_or(own);
+  } else {
+    all.unreclaimable_bytes = limit - std::min(limit, AvailableBytes().value_or(limit));
+  }
+  // The kernel updates its statistics lazily.
+  all.unreclaimable_bytes = std::max(all.unreclaimable_bytes, own.unreclaimable_bytes);
+  return all;
+}
+
+Usage ReadAddressSpaceUsage() {
+  rlimit limit{};
+  if (getrlimit(RLIMIT_AS, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY)
+    return {.limit_bytes = UINT64_MAX};
+  // jemalloc keeps the addresses of the pages that it has returned, and uses them again.
+  uint64_t reusable = 0;
+  if (mallctl != nullptr) {
+    ReadAllocator();
+    reusable = Read<size_t>("stats.retained");
+  }
+  const uint64_t mapped = ReadResidentMemory().mapped_bytes;
+  return {.limit_bytes = limit.rlim_cur,
+          .unreclaimable_bytes = mapped - std::min(mapped, reusable)};
 }
 
 }  // namespace kiwi::memory

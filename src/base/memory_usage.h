@@ -41,11 +41,20 @@ std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
 // Returns the most memory that this process can get: its cgroup's limit, or the machine's RAM.
 uint64_t LimitBytes();
 
-struct CgroupUsage {
+struct Usage {
   uint64_t limit_bytes = 0;
   uint64_t unreclaimable_bytes = 0;  // Without the page cache, which the kernel drops if it must.
+
+  // Return the distance from `percent` of the limit, or 0 on its other side.
+  uint64_t BytesAbove(uint64_t percent) const;
+  uint64_t BytesBelow(uint64_t percent) const;
 };
 // Returns the usage of the cgroup whose limit CgroupLimitBytes returns.
-std::optional<CgroupUsage> ReadCgroupUsage(const std::string& root = "");
+std::optional<Usage> ReadCgroupUsage(const std::string& root = "");
+// Returns the usage of the container, or else of the machine. Other processes count only if this
+// one takes a third of the limit, because it could not make up for them otherwise.
+Usage ReadUsage();
+// Returns the size of the address space, and its limit (ulimit -v).
+Usage ReadAddressSpaceUsage();
 
 }  // namespace kiwi::memory

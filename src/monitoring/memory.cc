@@ -6,6 +6,7 @@
 #include <string>
 #include <utility>
 
+#include "base/memory_account.h"
 #include "base/memory_usage.h"
 #include "base/process.h"
 #include "commands/core/args.h"
@@ -19,6 +20,25 @@
 #include "monitoring/services.h"
 
 namespace kiwi::monitoring {
+namespace {
+
+void AddAccountStats(memory::Account& account, const metrics::Rows& rows) {
+  rows.Gauge("mem_account_capacity",
+             {"kiwi_memory_account_capacity_bytes", "Memory that all reservations may take now."},
+             account.Capacity());
+  for (size_t i = 0; i < memory::kUseNames.size(); ++i) {
+    const auto use = static_cast<memory::Use>(i);
+    const std::string prefix = "mem_" + std::string(memory::kUseNames[i]) + "_";
+    const metrics::Rows of_use = rows.With("kind", memory::kUseNames[i], prefix);
+    of_use.Gauge("reserved",
+                 {"kiwi_memory_reserved_bytes", "Memory reserved outside the keyspace."},
+                 account.reserved(use));
+    of_use.Counter("refusals", {"kiwi_memory_refusals_total", "Reservations that did not fit."},
+                   account.refusals(use));
+  }
+}
+
+}  // namespace
 
 uint64_t MemoryMonitor::RecordPeak(uint64_t used_bytes) {
   uint64_t peak = peak_bytes_.load();
@@ -48,6 +68,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
       {"kiwi_memory_limit_bytes",
        "Memory that the process may use: the machine's, or the limit of its container or service."},
       [](metrics::Samples& samples) { samples.Add({}, memory::LimitBytes()); });
+  AddAccountStats(memory::Account::OfProcess(), rows);
   if (!rows.in_info()) return;
 
   const uint64_t peak = RecordPeak(used);

@@ -13,6 +13,7 @@
 
 #include "backup/rdb_saver.h"
 #include "base/host.h"
+#include "base/memory_account.h"
 #include "base/memory_usage.h"
 #include "cluster/shards/sharding.h"
 #include "commands/core/renames.h"
@@ -386,6 +387,8 @@ void BindSettings(Config* config, Server* server) {
   });
   config->OnChange(membership::MemberRows,
                    [parts](const auto& o) { parts->membership.SetOptions(o); });
+  config->Follow(memory::AccountRows,
+                 [](uint64_t bytes) { memory::Account::OfProcess().SetCapacityMax(bytes); });
   config->Follow(memory::ClientEvictorRows,
                  [parts](int64_t limit) { parts->client_evictor.SetLimit(limit); });
   config->Follow(memory::DefragmenterRows,
@@ -434,6 +437,7 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(acl::AuditRows);
   table->Add(sentinel::SentinelRows);
   table->Add(memory::ClientEvictorRows);
+  table->Add(memory::AccountRows);
   table->Add(replicas::FeedRows);
   table->Add(pubsub::TrackingRows);
   table->Add(lua::WatchRows);

@@ -49,4 +49,12 @@ config::Rows ClientEvictorRows(int64_t& limit) {
   };
 }
 
+config::Rows AccountRows(uint64_t& capacity_max) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Bytes("runtime.memory-account-max", &capacity_max, "0", 0, kUnbounded, kMutable | kTestOnly,
+            "Act as if the node had at most this much free memory for requests; 0: no limit."),
+  };
+}
+
 }  // namespace kiwi::memory

@@ -37,5 +37,6 @@ class ClientEvictor {
 };
 
 config::Rows ClientEvictorRows(int64_t& limit);
+config::Rows AccountRows(uint64_t& capacity_max);
 
 }  // namespace kiwi::memory

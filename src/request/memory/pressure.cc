@@ -22,30 +22,10 @@ constexpr uint64_t kBytesPerWrite = 64;
 constexpr int64_t kPressureWaitNsMax = 3000 * kNsPerMs;
 constexpr int64_t kReportValidNs = 1000 * kNsPerMs;
 
-uint64_t BytesAbove(const CgroupUsage& usage, uint64_t percent) {
-  const uint64_t mark = usage.limit_bytes / 100 * percent;
-  return usage.unreclaimable_bytes - std::min(usage.unreclaimable_bytes, mark);
-}
-
-uint64_t BytesBelow(const CgroupUsage& usage, uint64_t percent) {
-  const uint64_t mark = usage.limit_bytes / 100 * percent;
-  return mark - std::min(mark, usage.unreclaimable_bytes);
-}
-
 }  // namespace
 
 Pressure::Sampler Pressure::ContainerSampler() {
-  const uint64_t limit = LimitBytes();
-  if (limit == PhysicalBytes()) return nullptr;
-  return [limit]() -> std::optional<CgroupUsage> {
-    // Reading the cgroup is slower. And if others fill it, refusing writes would not save us.
-    const uint64_t own = PrivateBytes();
-    if (own < limit / 3) return CgroupUsage{.limit_bytes = limit, .unreclaimable_bytes = own};
-    std::optional<CgroupUsage> usage = ReadCgroupUsage();
-    // The kernel updates the statistics of a cgroup lazily.
-    if (usage) usage->unreclaimable_bytes = std::max(usage->unreclaimable_bytes, own);
-    return usage;
-  };
+  return LimitBytes() == PhysicalBytes() ? Sampler() : ReadUsage;
 }
 
 Pressure::Verdict Pressure::Admit(uint64_t bytes) {
@@ -62,16 +42,16 @@ void Pressure::Spend(uint64_t bytes) {
 }
 
 void Pressure::Sample() {
-  usage_ = sample_().value_or(CgroupUsage());
-  if (BytesAbove(usage_, kHighPercent) != 0) {
+  usage_ = sample_().value_or(Usage());
+  if (usage_.BytesAbove(kHighPercent) != 0) {
     ReleaseFreeMemory();
-    usage_ = sample_().value_or(CgroupUsage());
+    usage_ = sample_().value_or(Usage());
   }
-  high_ = BytesAbove(usage_, kHighPercent) != 0;
-  sheds_clients_ = BytesAbove(usage_, kSheddingPercent) != 0;
+  high_ = usage_.BytesAbove(kHighPercent) != 0;
+  sheds_clients_ = usage_.BytesAbove(kSheddingPercent) != 0;
   credit_ = static_cast<int64_t>(
-      std::max(kCreditBytesMin, BytesBelow(usage_, kCriticalPercent) / kMemoryPerByte));
-  if (BytesAbove(usage_, kCriticalPercent) == 0) {
+      std::max(kCreditBytesMin, usage_.BytesBelow(kCriticalPercent) / kMemoryPerByte));
+  if (usage_.BytesAbove(kCriticalPercent) == 0) {
     own_verdict_ = Verdict::kAdmit;
   } else if (own_verdict_ == Verdict::kAdmit) {
     own_verdict_ = Verdict::kWait;
@@ -89,10 +69,10 @@ Pressure::Report Pressure::Tick(const Relief& relief) {
     return cut != 0 && relief.data_bytes + cut > relief.maxmemory + relief.maxmemory / 64;
   };
   if (own_verdict_ == Verdict::kAdmit) {
-    own_cut_bytes_ -= std::min(own_cut_bytes_, BytesBelow(usage_, kHighPercent) / kMemoryPerByte);
+    own_cut_bytes_ -= std::min(own_cut_bytes_, usage_.BytesBelow(kHighPercent) / kMemoryPerByte);
   } else if (!relief.defragmenting && !evicting(own_cut_bytes_)) {
     const uint64_t unused = relief.maxmemory - std::min(relief.maxmemory, relief.data_bytes);
-    own_cut_bytes_ = unused + BytesAbove(usage_, kGoalPercent);
+    own_cut_bytes_ = unused + usage_.BytesAbove(kGoalPercent);
   }
   own_cut_bytes_ = std::min(own_cut_bytes_, relief.maxmemory / 2);
   const bool hopeful = relief.defragmenting || evicting(own_cut_bytes_);

@@ -45,7 +45,7 @@ class Pressure {
     uint64_t maxmemory = 0;  // 0 unless keys may be evicted below it.
   };
   // Returns the container's usage, or nullopt if the process is no cause for concern.
-  using Sampler = std::function<std::optional<CgroupUsage>()>;
+  using Sampler = std::function<std::optional<Usage>()>;
 
   // Returns the sampler for this process, or null if it has no limit but the machine's.
   static Sampler ContainerSampler();
@@ -96,7 +96,7 @@ class Pressure {
   std::atomic<uint64_t> cut_bytes_{0};
 
   mutable Mutex mu_;
-  CgroupUsage usage_ KIWI_GUARDED_BY(mu_);
+  Usage usage_ KIWI_GUARDED_BY(mu_);
   Verdict own_verdict_ KIWI_GUARDED_BY(mu_) = Verdict::kAdmit;
   uint64_t own_cut_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t waits_since_ns_ KIWI_GUARDED_BY(mu_) = 0;

@@ -20,6 +20,7 @@ UNEXERCISED = {
     r"acl_access_denied_(tls_cert|db)": "certificates, and rules for databases",
     r"evicted_clients|client_(query|output)_buffer_limit_disconnections": "clients beyond their limits",
     r"client_recent_max_output_buffer": "a client that does not read",
+    r"mem_\w+_(reserved|refusals)": "large requests, and too little memory for them",
     r"used_cpu_(sys|user)_children": "a child process",
 }
 

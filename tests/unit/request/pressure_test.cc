@@ -21,7 +21,7 @@ class PressureTest : public ::testing::Test {
 
   uint64_t percent_ = 0;
   ManualClock clock_{0};
-  Pressure pressure_{[this] { return CgroupUsage{100 * kPercent, percent_ * kPercent}; }, &clock_};
+  Pressure pressure_{[this] { return Usage{100 * kPercent, percent_ * kPercent}; }, &clock_};
 };
 
 TEST_F(PressureTest, WritesNoticeTheLimitBetweenTicks) {
