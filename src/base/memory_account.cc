@@ -10,6 +10,9 @@ namespace {
 
 // Writes stop at 90 % (request/memory/pressure.h), so a full node can still be read.
 constexpr uint64_t kUsablePercent = 93;
+constexpr uint64_t kMarginBytesMax = 512 << 20;
+// Larger shares leave an eighth of the capacity, so that an export does not cost a pop its reply.
+constexpr uint64_t kModerateBytes = 2 << 20;
 constexpr uint64_t kSmallPoolDivisor = 64;
 constexpr int64_t kSampleValidNs = 100 * kNsPerMs;
 constexpr int64_t kContendedNs = 1000 * kNsPerMs;
@@ -23,12 +26,16 @@ uint64_t ShareFor(uint64_t bytes) {
 
 uint64_t IfSmall(uint64_t share) { return share <= ShareFor(Account::kSmallBytes) ? share : 0; }
 
+uint64_t UsableBytes(const Usage& usage) {
+  const uint64_t free = usage.BytesBelow(100);
+  return std::max(usage.BytesBelow(kUsablePercent), free - std::min(free, kMarginBytesMax));
+}
+
 Usage SampleProcess(bool purge) {
   if (purge) ReleaseFreeMemory();
   const Usage resident = ReadUsage();
   const Usage mapped = ReadAddressSpaceUsage();
-  return mapped.BytesBelow(kUsablePercent) < resident.BytesBelow(kUsablePercent) ? mapped
-                                                                                 : resident;
+  return UsableBytes(mapped) < UsableBytes(resident) ? mapped : resident;
 }
 
 }  // namespace
@@ -64,7 +71,7 @@ void Account::Change(Use use, uint64_t from, uint64_t to) {
 
 bool Account::TryChange(Use use, uint64_t from, uint64_t to) {
   const auto take = [&] {
-    const uint64_t capacity = Capacity();
+    const uint64_t capacity = to > kModerateBytes ? Capacity() / 8 * 7 : Capacity();
     const bool pooled = IfSmall(to) != 0 && small_total_ + to - from <=
                                                 std::min<uint64_t>(small_pool_, capacity_max_ / 4);
     for (uint64_t total = total_; pooled || total + to - from <= capacity;) {
@@ -77,7 +84,7 @@ bool Account::TryChange(Use use, uint64_t from, uint64_t to) {
     if (!take()) {
       ++refusals_[static_cast<size_t>(use)];
       // A request that could not fit by itself is no reason for the others to give way.
-      if (to <= Capacity() + total_ - from)
+      if (to <= Capacity() / 8 * 7 + total_ - from)
         contended_until_ns_ = clock_.MonotonicNs() + kContendedNs;
       return false;
     }
@@ -105,7 +112,7 @@ bool Account::SampleIsStale() const {
 void Account::Sample(bool purge) {
   const uint64_t turnover = turnover_;
   const Usage usage = sample_(purge);
-  free_ = usage.BytesBelow(kUsablePercent);
+  free_ = UsableBytes(usage);
   small_pool_ = usage.limit_bytes / kSmallPoolDivisor;
   sample_due_turnover_ = turnover + std::max(kTurnoverBytesPerSampleMin, free_ / 8);
   sample_due_ns_ = clock_.MonotonicNs() + kSampleValidNs;

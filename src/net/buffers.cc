@@ -283,6 +283,7 @@ void OutputQueue::AppendShared(std::shared_ptr<const void> owner, std::string_vi
     return;
   }
   size_ += bytes.size();
+  if (owner != nullptr) shared_size_ += bytes.size();
   pieces_.push_back({bytes.data(), bytes.size(), {}, false, std::move(owner)});
 }
 
@@ -351,6 +352,7 @@ void OutputQueue::Drop(size_t n) {
     piece.data += part;
     piece.size -= part;
     n -= part;
+    if (piece.owner != nullptr) shared_size_ -= part;
     if (piece.size > 0) break;
     std::string().swap(piece.owned);  // Assigning an empty string would keep the memory.
     piece.owner.reset();
@@ -391,7 +393,7 @@ void OutputQueue::LeaveArena() {
 
 void OutputQueue::Clear() {
   pieces_ = {};
-  first_ = size_ = 0;
+  first_ = size_ = shared_size_ = 0;
   blocked_ = false;
 }
 

@@ -185,6 +185,7 @@ class OutputQueue {
   void Clear();
 
   size_t size() const { return size_; }
+  size_t own_size() const { return size_ - shared_size_; }  // Without the shared bytes.
 
  private:
   struct Piece {
@@ -201,6 +202,7 @@ class OutputQueue {
   std::vector<Piece> pieces_;
   size_t first_ = 0;  // The first piece with unsent bytes.
   size_t size_ = 0;
+  size_t shared_size_ = 0;
   bool blocked_ = false;
 };
 

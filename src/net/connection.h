@@ -86,6 +86,7 @@ class Connection final : private LoopTask {
   void WriteNow();
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
+  size_t own_unsent_bytes() const { return output_.own_size(); }  // Without those of WriteShared.
   // Stops delivering input. This costs a system call only if input arrives before ResumeReading.
   void PauseReading() { paused_ = true; }
   void ResumeReading();

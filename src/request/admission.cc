@@ -416,7 +416,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   };
 
   // Check the request and its connection.
-  if (request.protocol_error) {
+  if (request.fault != InputFault::kNone) {
+    if (request.fault == InputFault::kNoRoom) return reject(args[0]);
     session.CloseAfterReply();
     return reject("ERR " + std::string(args[0]));
   }

@@ -637,7 +637,7 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
   const size_t parts = batch.outcome.deferred.parts();
-  ReplyWriter reply(&replies, request.resp_version);
+  ReplyWriter reply = batch.outcome.WriterFor(request);
   if (request.suppressed || session.exceeded_limit() != ClientLimit::kNone) [[unlikely]]
     reply.DiscardAfter(begin + kMaxBytesAtOnce);
   switch (request.state) {
@@ -660,8 +660,8 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
   }
   // A script's reply can have any size, so check the output limit. Even if it is exceeded, the
   // remaining requests still run, because the other nodes apply their writes.
-  if (replies.size() > kFastBytes) [[unlikely]]
-    session.CheckReplyBytes(replies.size());
+  if (replies.size() > kFastBytes || reply.refused()) [[unlikely]]
+    session.CheckReplies(batch.outcome.memory, replies.size());
   if (request.suppressed || batch.pass.found_nothing ||
       session.exceeded_limit() != ClientLimit::kNone) {
     batch.outcome.deferred.TakeBack(parts);

@@ -44,11 +44,11 @@ void Requests::Add(const commands::Command* command, size_t first_arg, scheduler
     items_.back().key = keyspace::HashedKey::Of(key, hash_seed);
 }
 
-void Requests::AddProtocolError(std::string_view text) {
+void Requests::AddFault(InputFault fault, std::string_view text) {
   items_.push_back({.command = nullptr,
                     .first_arg = static_cast<uint32_t>(args_.size()),
                     .arg_count = 1,
-                    .protocol_error = true});
+                    .fault = fault});
   args_.push_back(text);
 }
 
@@ -160,8 +160,12 @@ void Batch::AppendRemovals() {
 Step Batch::Answer(Request& request, FunctionRef<void(resp::ReplyWriter&)> write) {
   const size_t begin = reply_buffer().size();
   const size_t parts = outcome.deferred.parts();
-  resp::ReplyWriter reply(&reply_buffer(), request.resp_version);
+  resp::ReplyWriter reply(&reply_buffer(), request.resp_version, &outcome.memory);
   write(reply);
+  if (reply.refused()) [[unlikely]] {
+    session_.NoteExceeded(ClientLimit::kContainer);
+    session_.CloseAfterReply();
+  }
   MarkAnswered(request, begin);
   if (request.suppressed) outcome.deferred.TakeBack(parts);
   return Step::kDone;

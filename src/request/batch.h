@@ -83,6 +83,7 @@
 #include "keyspace/keyspace.h"
 #include "net/connection.h"
 #include "net/loop.h"
+#include "net/resp/reply_writer.h"
 #include "raft/node/proposal.h"
 #include "raft/node/read_queue.h"
 #include "request/breaker.h"
@@ -108,14 +109,19 @@ enum class RequestState : uint8_t {
   kExec,      // The applier runs the transaction at the pass's log position.
 };
 
+// Why a request could not be parsed.
+enum class InputFault : uint8_t {
+  kNone,
+  kMalformed,  // The connection will close.
+  kNoRoom,     // The request did not fit into memory, and was skipped.
+};
+
 struct Request {
   // --- as parsed ---
   const commands::Command* const command;  // Null for an unknown command.
   const uint32_t first_arg;
   const uint32_t arg_count;
-  // True for a request that could not be parsed. Its only argument is then the error text, and the
-  // connection will close.
-  const bool protocol_error = false;
+  const InputFault fault = InputFault::kNone;  // If set, the only argument is the error text.
   keyspace::HashedKey key = {};  // Unset unless the first argument is a key of moderate size.
 
   // --- as executed ---
@@ -168,7 +174,7 @@ class Requests {
   void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority,
            uint64_t hash_seed);
   // Adds a final request that reports a parse error. `text` must outlive the request.
-  void AddProtocolError(std::string_view text);
+  void AddFault(InputFault fault, std::string_view text);
   // Consumes the first `size` bytes of the connection's input, and keeps them alive because the
   // arguments point into them.
   void TakeInput(net::Connection& connection, size_t size);
@@ -189,6 +195,7 @@ class Requests {
   commands::Args ArgsOf(const Request& request) const {
     return {args_.data() + request.first_arg, request.arg_count};
   }
+  size_t arg_count() const { return args_.size(); }
   size_t bytes_held() const { return input_bytes_; }
   // Returns true if the input is large enough for the keyspace to adopt it as a value, and not too
   // large (keyspace::Uploads::Loan).
@@ -377,8 +384,9 @@ struct Pass {
 
 // The result of a pass, for the session. The batch runner writes it first, then the applier.
 struct PassOutcome {
-  std::string replies;  // In request order.
-  Splices shared;       // Large values that belong into `replies`.
+  std::string replies;       // In request order.
+  Splices shared;            // Large values that belong into `replies`.
+  resp::ReplyMemory memory;  // For `replies`, or for Pass::side.
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
@@ -387,6 +395,9 @@ struct PassOutcome {
   PassTimes times;
 
   size_t reply_bytes() const { return replies.size() + shared.bytes(); }
+  resp::ReplyWriter WriterFor(const Request& request) {
+    return {&replies, request.resp_version, &memory};
+  }
 };
 
 // The priority channel and the Raft node call a batch through its virtual functions. ClientBatch

@@ -17,6 +17,9 @@ using scheduler::Priority;
 
 namespace {
 
+// The parser's span, the batch's view, and the copy of one while its vector grows.
+constexpr size_t kBytesPerArgument = 48;
+
 // Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
 // body.
 bool IsHttp(std::string_view command) {
@@ -31,12 +34,19 @@ bool BatchParser::Parse(net::Connection& connection, Requests& requests) {
   while (!any && !failed_ && connection.input().Pull(parser_.bytes_wanted()))
     any = ParseInput(connection, requests);
   connection.SetReadHint(parser_.bytes_wanted());
+  parsed_bytes_ = requests.bytes_held() + requests.arg_count() * sizeof(std::string_view);
+  if (any || !parser_.can_skip() || skipping_) {
+    const size_t bytes = parsed_bytes_ + connection.input().size();
+    memory_.Resize(bytes > kUnreservedClientBytes ? bytes : 0);
+  }
   return any;
 }
 
 bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
   const std::string_view input = connection.input().data();
   if (input.empty()) return false;
+  if (skipping_) [[unlikely]]
+    return SkipInput(connection, requests);
   // The importer is exempt, like a master in Redis: a document or one element cannot be split.
   const bool imports = state_.import_id() != 0 && state_.import_id() == keyspace_.import_id();
   const int64_t bulk_max = imports ? keyspace::kStringBytesMax
@@ -87,15 +97,43 @@ bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
     // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
     if (command != nullptr && command->spec->ends_batch) break;
   }
+  Finish(connection, requests, used);
+  if (!requests.empty() || !parser_.can_skip()) return !requests.empty();
+  // Most commands copy their arguments, so a request must fit twice. Only what has arrived counts,
+  // or a client could take the account by announcing a value.
+  const size_t bytes = input.size() + parser_.args_held() * kBytesPerArgument;
+  const size_t held = bytes + connection.input().size();
+  if (bytes <= kUnreservedClientBytes) {
+    memory_.Resize(held);
+    return false;
+  }
+  return !memory_.TryResize(held) && SkipInput(connection, requests);
+}
+
+// Drops a request as it arrives. Closing the connection instead would hide the error from a client
+// that is still sending.
+bool BatchParser::SkipInput(net::Connection& connection, Requests& requests) {
+  size_t used = 0;
+  const resp::ParseStatus status = parser_.Skip(connection.input().data(), {}, &used);
+  skipping_ = status == resp::ParseStatus::kNeedMore;
+  failed_ = status == resp::ParseStatus::kError;
+  Finish(connection, requests, used);
+  if (!failed_) requests.Clear();  // Releases the input.
+  if (status == resp::ParseStatus::kRequest)
+    requests.AddFault(InputFault::kNoRoom, memory::kNoRoomError);
+  return !requests.empty();
+}
+
+// Consumes `used` bytes of input, and reports a protocol error after them.
+void BatchParser::Finish(net::Connection& connection, Requests& requests, size_t used) {
   connection::ClientRecord::Count(state_.record->input_bytes, used);
   stats_.Local().Add(Counter::kInputBytes, used);
   if (used > 0 || !requests.empty()) requests.TakeInput(connection, used);
   if (failed_) {
     protocol_error_ = parser_.error();
-    requests.AddProtocolError(protocol_error_);
+    requests.AddFault(InputFault::kMalformed, protocol_error_);
     connection.PauseReading();
   }
-  return !requests.empty();
 }
 
 // Closes a connection that has sent an HTTP request. As in Redis, commands that arrived in the same

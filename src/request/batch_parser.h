@@ -3,6 +3,7 @@
 
 #include <string>
 
+#include "base/memory_account.h"
 #include "keyspace/keyspace.h"
 #include "net/connection.h"
 #include "net/resp/request_parser.h"
@@ -23,9 +24,13 @@ class BatchParser {
   bool Parse(net::Connection& connection, Requests& requests);
   // Returns true once the input has been malformed. Nothing more can be parsed then.
   bool failed() const { return failed_; }
+  // Returns true if `bytes` of unparsed input fit into memory. May be called at any time.
+  bool ReserveAhead(size_t bytes) { return memory_.TryResize(parsed_bytes_ + bytes); }
 
  private:
   bool ParseInput(net::Connection& connection, Requests& requests);
+  bool SkipInput(net::Connection& connection, Requests& requests);
+  void Finish(net::Connection& connection, Requests& requests, size_t used);
   void CloseHttpClient(net::Connection& connection);
 
   const keyspace::Keyspace& keyspace_;
@@ -34,6 +39,9 @@ class BatchParser {
   resp::RequestParser parser_;
   std::string protocol_error_;
   bool failed_ = false;
+  bool skipping_ = false;                            // The partial request did not fit into memory.
+  memory::Reservation memory_{memory::Use::kInput};  // For the last batch and the input after it.
+  size_t parsed_bytes_ = 0;                          // The last batch's part of memory_.
 };
 
 }  // namespace kiwi::request

@@ -32,21 +32,18 @@ namespace {
 // A worker ends a pass after this long, to give other batches a turn.
 constexpr uint64_t kPassNsMax = 10'000'000;
 
+// Many small replies add up, and none of their writers has reserved them.
+bool ReserveReplies(PassOutcome& outcome) {
+  return outcome.replies.size() <= resp::ReplyWriter::kUnreservedBytes ||
+         outcome.memory.reservation.TryResize(outcome.replies.size());
+}
+
 // A pass ends at the first parts in `outcome.deferred`, which keeps `outcome.shared` in order.
 bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
   return batch.outcome.reply_bytes() + batch.pass.side.size() > kPassReplyBytesMax ||
          batch.outcome.deferred.pending() || batch.outcome.deferred.parts() != 0 ||
          batch.session().closing() || batch.session().login.delayed() ||
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
-}
-
-// Returns true if nothing is lost with the replies so far, as it would be with those of pops.
-bool HasOnlyRead(const Batch& batch) {
-  for (size_t i = 0; i < batch.pass.next; ++i) {
-    const Command* const command = batch.requests[i].command;
-    if (command != nullptr && !command->Is(commands::kReadOnly)) return false;
-  }
-  return true;
 }
 
 // Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
@@ -59,7 +56,7 @@ bool LogsBlockingCommand(const Batch& batch) {
 // request must not change any key before EXEC, so that TakeBackWatch can still rewind the pass.
 bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
   const Command* const command = request.command;
-  return command != nullptr && !request.protocol_error &&
+  return command != nullptr &&
          (session.multi.Queues(*command) || command->Is(commands::kTransaction) ||
           (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
 }
@@ -213,7 +210,7 @@ void BatchRunner::RunPass(Batch& batch) {
     }
 
     Advance(batch);
-    if (batch.finished() || IsPassFull(batch, begin_ticks)) break;
+    if (batch.finished() || IsPassFull(batch, begin_ticks) || !ReserveReplies(batch.outcome)) break;
   }
   trace.End();  // Writing the log serves other batches too, so it is not traced.
 
@@ -263,6 +260,9 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   }
   if (command.Is(commands::Special::kSubscribe)) {
     if (const auto step = path_.admission.AdmitSubscription(batch, request)) return *step;
+    const bool adds = command.spec->channels.first != 0;
+    if (adds && !session.ReserveFor(command, batch.ArgsOf(request)))
+      return path_.recorder.Reject(batch, request, memory::kNoRoomError);
   }
   if (command.Is(commands::kBlocking)) {
     if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
@@ -398,7 +398,7 @@ void BatchRunner::RunDeferredReply(Batch& batch) {
     // not wait for those.
     outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
-    KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
+    KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, outcome, kPassReplyBytesMax),
                "a read at a log position cannot be repeated");
   }
   Complete(batch);
@@ -632,10 +632,7 @@ void BatchRunner::Complete(Batch& batch) {
   PassOutcome& outcome = batch.outcome;
   path_.memory.Release(batch);
   if (AwaitPeers(batch)) return;
-  // Many clients may be building large replies by turns, long before any session sees one.
-  path_.pressure.NoteReplies(outcome.replies.size());
-  if (path_.pressure.Sheds(outcome.replies.size()) && HasOnlyRead(batch)) [[unlikely]] {
-    std::string().swap(outcome.replies);
+  if (outcome.memory.refused) [[unlikely]] {
     batch.session().NoteExceeded(ClientLimit::kContainer);
   } else if (outcome.deferred.pending()) {
     batch.pass.needs_worker = true;

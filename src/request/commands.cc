@@ -272,7 +272,7 @@ void ClientTracking(Context& ctx) {
   if (const std::string conflict = FindConflict(options, tracking.options()); !conflict.empty()) {
     return ctx.reply.Error(conflict);
   }
-  tracking.Enable(std::move(options));
+  if (!tracking.Enable(std::move(options))) return ctx.reply.Error(memory::kNoRoomError);
   ctx.reply.Ok();
 }
 

@@ -137,9 +137,11 @@ void RunOnce(Context& ctx) {
                     (!NamesMissingScript(inner->args[1], ctx.keyspace.scripts()) &&
                      !FollowsRunaways(ctx.keyspace.records(), ctx.db.access()));
   // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.
+  // For the same reason, a reply that a receipt can hold needs no reservation.
   std::string& replies = ctx.reply.buffer();
   const size_t begin = replies.size();
-  resp::ReplyWriter reply(&replies, logged.resp_version);
+  resp::ReplyWriter reply(&replies, logged.resp_version, ctx.reply.reply_memory(),
+                          kReceiptReplyBytesMax);
   if (ctx.reply.discards()) reply.DiscardAfter(begin + kReceiptReplyBytesMax);
   CallNested(ctx, *inner, reply);
   const std::string_view text = std::string_view(replies).substr(begin);

@@ -94,7 +94,7 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
   CommandRecorder::Scope scope(recorder_, batch, call, replies);
 
   for (int attempt = 0;; ++attempt) {
-    ReplyWriter reply(&replies, request.resp_version);
+    ReplyWriter reply = batch.outcome.WriterFor(request);
     keyspace::DueKeys due = NewDueKeys();
     commands::DeferredReply deferred(may_block);
     Lookups lookups;
@@ -107,7 +107,9 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
       Attempt(batch.session(), call, Now(&due), &lookups,
               attempt < kDeferredAttemptsMax ? &deferred : nullptr, reply);
     }
-    const bool complete = !deferred.refused() && WriteDeferred(deferred, &replies, bytes_max);
+    const bool complete = !deferred.refused() && WriteDeferred(deferred, batch.outcome, bytes_max);
+    if (reply.refused()) [[unlikely]]
+      reply.ReplaceRefused(begin);
     const bool must_expire = MustExpireFirst(batch, request, due);
     if (complete && !must_expire) {
       scope.NoteUnwritten(deferred.bytes());
@@ -130,7 +132,7 @@ Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
   CommandRecorder::Scope scope(recorder_, batch, call, replies);
-  ReplyWriter reply(&replies, request.resp_version);
+  ReplyWriter reply = batch.outcome.WriterFor(request);
   keyspace::DueKeys due = NewDueKeys();
   Lookups lookups;
   Attempt(batch.session(), call, Now(&due), &lookups, /*deferred=*/nullptr, reply,
@@ -168,9 +170,11 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
                           SharedModeFor(call), ThreadMayBlock());
     if (!lock.held() || SlotsChanged(batch)) return std::nullopt;
     keyspace::DueKeys due = NewDueKeys();
-    ReplyWriter reply(&replies, request.resp_version);
+    ReplyWriter reply = batch.outcome.WriterFor(request);
     const bool answered = commands::AnswerNoOp(
         *keyspace_, call.command, {.args = call.args, .db = call.db, .access = Now(&due)}, reply);
+    if (reply.refused()) [[unlikely]]
+      reply.ReplaceRefused(begin);
     // If the write met an expired key, it must be logged after all, because it deletes that key.
     if (!answered || !due.expired().empty()) {
       replies.resize(begin);
@@ -282,6 +286,8 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
   access.lookups = &lookups->counts;
   access.hashed_key = call.key;
   if (events_->wants_misses()) access.missed = &lookups->missed;
+  const size_t begin = reply.buffer().size();
+  const size_t parts = deferred != nullptr ? deferred->parts() : 0;
   CallHandler(*keyspace_, call.command,
               {.args = call.args,
                .db = call.db,
@@ -293,6 +299,11 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
                .script = script,
                .detached = detached},
               reply);
+  // OOM promises that nothing has changed. After other commands, the connection is closed instead.
+  if (reply.refused() && call.command.Is(commands::kReadOnly | commands::kScript)) [[unlikely]] {
+    if (deferred != nullptr) deferred->TakeBack(parts);
+    reply.ReplaceRefused(begin);
+  }
   // Check the permission again after subscribing. An ACL change disconnects subscribers that lose
   // access, but it misses a client that had passed admission and not yet subscribed.
   if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
@@ -314,11 +325,11 @@ void ReadPath::Report(const Lookups& lookups) {
   if (!lookups.missed.empty()) events_->OnKeysMissed(lookups.missed);
 }
 
-bool ReadPath::WriteDeferred(commands::DeferredReply& deferred, std::string* replies,
+bool ReadPath::WriteDeferred(commands::DeferredReply& deferred, PassOutcome& outcome,
                              size_t bytes_max) {
   if (!deferred.pending()) return true;
   server_->before_deferred_reply();
-  return deferred.Run(replies, bytes_max);
+  return deferred.Run(&outcome.replies, bytes_max, &outcome.memory);
 }
 
 AccessContext ReadPath::Now(keyspace::DueKeys* due) const {

@@ -63,7 +63,7 @@ class ReadPath {
   void Report(const Lookups& lookups);
   // Appends deferred parts until `replies` holds `bytes_max` bytes. Returns false if the read must
   // be repeated.
-  bool WriteDeferred(commands::DeferredReply& deferred, std::string* replies, size_t bytes_max);
+  bool WriteDeferred(commands::DeferredReply& deferred, PassOutcome& outcome, size_t bytes_max);
 
   // Returns the access context for a read at the current time. The caller must already hold the
   // stripe locks, so that the timestamp is not older than the data. `due`, which may be null,

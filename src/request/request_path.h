@@ -58,7 +58,6 @@ struct RequestPath {
         dispatcher(*in.dispatcher),
         blocked(*in.blocked),
         backpressure(*in.backpressure),
-        pressure(*in.pressure),
         recorder(in.stats, in.monitors, &in.users->log(), in.audit, in.clock,
                  std::move(in.on_slow)),
         memory(&keyspace, &node, in.pressure, in.stats, std::move(in.near_memory_limit)),
@@ -92,7 +91,6 @@ struct RequestPath {
   Dispatcher& dispatcher;
   BlockedClients& blocked;
   Backpressure& backpressure;
-  memory::Pressure& pressure;
 
   CommandRecorder recorder;
   MemoryLimiter memory;

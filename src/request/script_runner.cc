@@ -170,7 +170,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
       if (!lock.held()) return batch.MoveToWorker();
       const HoldingStripes holding;
-      resp::ReplyWriter reply(&replies, request.resp_version);
+      resp::ReplyWriter reply = batch.outcome.WriterFor(request);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
     if (!run.deterministic)

@@ -59,7 +59,8 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       batch_(&path_, &state_, this),
       tracer_(&batch_, services->stages),
       parser_(&path_.keyspace, &state_, services->stats),
-      last_active_ms_(record_->endpoint.created_ms) {
+      last_active_ms_(record_->endpoint.created_ms),
+      progress_ms_(last_active_ms_) {
   connection_->SetHandler(this);
   home_->Add(this);
   // Submit an empty batch to log in by client certificate. Like AUTH, the login may have to wait
@@ -85,6 +86,7 @@ void Session::OnInput(net::Connection& connection) {
 
 void Session::OnDrained(net::Connection&) {
   over_soft_since_ms_ = 0;
+  ReserveUnsent();
   if (in_flight_ || moving_) return;
   Pump(SystemClock().MonotonicNs());
   // The loop has already run its batches for this iteration, so wake it to run any new one.
@@ -149,13 +151,14 @@ void Session::Pump(int64_t now_ns) {
   if (state_.closed() || connection_ == nullptr || moving_ || connection_->suspended()) return;
   const bool replies_left = batch_.outcome.deferred.pending();
   if (!replies_left && (state_.closing() || path_.dispatcher.draining())) return;
-  if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
+  if (MustAwaitReader()) return AwaitReader(now_ns);
   EndUnread(now_ns);
   if (batch_.finished() && !replies_left) {
     // The loop may not have been notified yet of messages that were queued before these requests
     // were sent. No reply may overtake them, because clients use PING to await invalidations.
     SendPushes(now_ns / 1'000'000);
     batch_.Reset();
+    state_.TrimReservation();
     tracer_.BeforeParsing();
     const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests);
     if (OverInputLimit() || !any) {
@@ -242,6 +245,7 @@ void Session::RunOnLoop() {
     return;
   }
   connection_->HoldInput(0);
+  outcome.memory.reservation.Resize(0);
   if (state_.exceeded_limit() != ClientLimit::kNone) return CloseOver(state_.exceeded_limit());
   if (state_.login.delayed()) [[unlikely]]
     connection_->Suspend(state_.login.TakeDelayMs());
@@ -251,6 +255,7 @@ void Session::RunOnLoop() {
     reply_peak_ = std::max(reply_peak_, outcome.reply_bytes());
     CountOutput(outcome.reply_bytes());
     MoveReplies(outcome, *connection_);
+    ReserveUnsent();
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
   // Send push messages only after the whole batch, not after each pass. A pass may have done only
@@ -401,6 +406,10 @@ void Session::SendPushes(int64_t now_ms) {
     }
   }
   CountOutput(sent);
+  ReserveUnsent();
+  // Messages cannot be refused, and their senders never wait.
+  if (!memory::Account::OfProcess().Tolerates(connection_->unsent_bytes()))
+    return CloseOver(ClientLimit::kContainer);
   (void)OverOutputLimit(now_ms);
 }
 
@@ -410,11 +419,11 @@ namespace {
 
 constexpr size_t kUnauthenticatedInputMax = size_t{1} << 20;
 constexpr size_t kUnauthenticatedOutputMax = 64 << 10;
-// Read-ahead for a client stops while all other clients together hold more bytes than this.
-constexpr int64_t kReadAheadOfOthers = 32 << 20;
 // A client is closed after this time if it reads no replies while its requests fill the input
 // buffer.
 constexpr int64_t kStuckMs = 10'000;
+// While memory is short, a client is closed if it holds buffers without progress for this long.
+constexpr int64_t kStalledMs = 2'000;
 // CLIENT LIST shows the peak reply size over this period, as Redis does.
 constexpr int64_t kReplyPeakMs = 5'000;
 
@@ -425,10 +434,18 @@ std::pair<std::string_view, Counter> OptionAndCounterOf(ClientLimit limit) {
     case ClientLimit::kClientsMemory:
       return {"maxmemory-clients", Counter::kEvictedClients};
     case ClientLimit::kContainer:
-      return {"the memory of the container", Counter::kEvictedClients};
+      return {"the free memory of this node", Counter::kEvictedClients};
     default:
       return {"client-output-buffer-limit", Counter::kOutputLimitCloses};
   }
+}
+
+// Returns true if requests are being refused, and the buffers of clients are a main reason.
+bool ClientsExhaustMemory() {
+  memory::Account& account = memory::Account::OfProcess();
+  const uint64_t held =
+      account.reserved(memory::Use::kInput) + account.reserved(memory::Use::kReplies);
+  return account.Capacity() == 0 || (account.IsContended() && held > account.Capacity() / 2);
 }
 
 void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& record) {
@@ -455,17 +472,20 @@ bool Session::OverInputLimit() {
   return true;
 }
 
+bool Session::MustAwaitReader() const {
+  const size_t unsent = connection_->unsent_bytes();
+  return unsent > services_.settings->reply_backlog() ||
+         (unsent > kUnreservedClientBytes && ClientsExhaustMemory());
+}
+
 // Suspends execution while the client has too many unread replies. Some clients write all their
 // requests before they read the first reply, so the session keeps buffering input, and executes it
-// once the client starts reading. One such client may buffer up to its input limit, but if there
-// are many, they share a smaller budget.
+// once the client starts reading.
 void Session::AwaitReader(int64_t now_ns) {
   if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
-  NoteReadAhead(connection_->input().size());
-  const bool wanted = !parser_.failed() && !state_.closing() && read_ahead_ < InputLimit();
-  const int64_t others = path_.backpressure.read_ahead.load(std::memory_order_relaxed) -
-                         static_cast<int64_t>(read_ahead_);
-  if (wanted && others <= kReadAheadOfOthers) {
+  const size_t input = connection_->input().size();
+  if (!parser_.failed() && !state_.closing() && input < InputLimit() &&
+      parser_.ReserveAhead(input + kMaxInputAhead)) {
     connection_->SetReadHint(net::Connection::kReadAhead);
     connection_->ResumeReading();
   } else {
@@ -473,12 +493,6 @@ void Session::AwaitReader(int64_t now_ns) {
   }
   UpdateRecord();
   UpdateUnsent();
-}
-
-void Session::NoteReadAhead(size_t bytes) {
-  path_.backpressure.read_ahead.fetch_add(
-      static_cast<int64_t>(bytes) - static_cast<int64_t>(read_ahead_), std::memory_order_relaxed);
-  read_ahead_ = bytes;
 }
 
 // Charges the input of a batch in flight to the loop, unless its client is blocked or paused. From
@@ -500,6 +514,9 @@ void Session::WatchInFlight() {
       (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
     return CloseOver(ClientLimit::kQueryBuffer);
   }
+  if (const size_t input = connection_->input().size();
+      input > kMaxInputAhead && !parser_.ReserveAhead(input))
+    return CloseOver(ClientLimit::kContainer);
   // Report the growing input buffer, so that it counts toward maxmemory-clients.
   UpdateInputSizes(connection_->input(), *record_);
   // Request a read-ahead buffer only if input has arrived. Most clients send nothing while blocked.
@@ -511,27 +528,34 @@ void Session::EndUnread(int64_t now_ns) {
   if (unread_since_ns_ == 0) [[likely]]
     return;
   path_.backpressure.unread.End(std::exchange(unread_since_ns_, 0), now_ns);
-  NoteReadAhead(0);
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 
-// Returns true if the client has filled its input buffer and has read no replies for kStuckMs. Such
-// a client must be closed. Otherwise it and the server would wait for each other forever, and its
-// buffer would use up the read-ahead budget of other clients. A client that has sent all its
-// requests may read as slowly as it likes.
-bool Session::IsStuck(int64_t now_ms) {
+// Returns the limit for which a client that neither sends nor reads must be closed, if any. If its
+// input buffer is full, it and the server would wait for each other forever. Any other client may
+// be as slow as it likes, until others need its memory.
+ClientLimit Session::CheckProgress(int64_t now_ms) {
+  const size_t input = connection_->input().size();
   const size_t unsent = connection_->unsent_bytes();
-  // Nothing is read ahead while a batch is in flight, when InputLimit must not be called.
-  const bool fills_memory =
-      read_ahead_ > 0 &&
-      (read_ahead_ >= InputLimit() ||
-       path_.backpressure.read_ahead.load(std::memory_order_relaxed) > kReadAheadOfOthers);
-  if (!fills_memory || state_.input_ended() || state_.closing() || unsent != stuck_unsent_) {
-    stuck_unsent_ = unsent;
-    stuck_since_ms_ = now_ms;
-    return false;
+  const uint64_t moved = record_->input_bytes + input + record_->output_bytes - unsent;
+  const bool awaits_server =
+      connection_->queued() || (in_flight_ && !record_->Has(connection::ClientRecord::kWaits));
+  if (awaits_server || input + unsent + record_->queued_bytes <= kUnreservedClientBytes ||
+      moved - progress_bytes_ > kUnreservedClientBytes) {
+    progress_bytes_ = moved;
+    progress_ms_ = now_ms;
   }
-  return now_ms - stuck_since_ms_ > kStuckMs;
+  if (now_ms - progress_ms_ > kStalledMs &&
+      (ClientsExhaustMemory() || !memory::Account::OfProcess().Tolerates(unsent)))
+    return ClientLimit::kContainer;
+  const bool full = unread_since_ns_ != 0 && input >= kMaxInputAhead && !connection_->reading() &&
+                    !state_.input_ended() && !state_.closing();
+  return full && now_ms - progress_ms_ > kStuckMs ? ClientLimit::kQueryBuffer : ClientLimit::kNone;
+}
+
+void Session::ReserveUnsent() {
+  const size_t bytes = connection_->own_unsent_bytes();
+  unsent_memory_.Resize(bytes > kUnreservedClientBytes ? bytes : 0);
 }
 
 // Deferred replies count as if they were already in the output buffer.
@@ -588,10 +612,10 @@ void Session::Tick(int64_t now_ms) {
   UpdateUnsent();
   WatchInFlight();
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
-  if (path_.pressure.Sheds(stuck_unsent_) && connection_->unsent_bytes() >= stuck_unsent_)
-    return CloseOver(ClientLimit::kContainer);
+  ReserveUnsent();
   if (connection_->queued()) last_active_ms_ = now_ms;
-  if (IsStuck(now_ms)) return CloseOver(ClientLimit::kQueryBuffer);
+  if (const ClientLimit limit = CheckProgress(now_ms); limit != ClientLimit::kNone)
+    return CloseOver(limit);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);
   if (idle && path_.gate.EndsConnection(record_->endpoint.created_ms, now_ms)) {
     connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});

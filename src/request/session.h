@@ -10,6 +10,7 @@
 #include <memory>
 #include <string_view>
 
+#include "base/memory_account.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 #include "clients/connection/push_queue.h"
@@ -82,10 +83,11 @@ class Session final : public net::Connection::Handler,
   size_t InputLimit() const;
   bool OverInputLimit();
   void AwaitReader(int64_t now_ns);
-  void NoteReadAhead(size_t bytes);
+  bool MustAwaitReader() const;
   void EndUnread(int64_t now_ns);
   void WatchInFlight();
-  bool IsStuck(int64_t now_ms);
+  ClientLimit CheckProgress(int64_t now_ms);
+  void ReserveUnsent();
   size_t UnsentBytes() const;
   connection::OutputLimit OutputLimitOfClass() const;
   bool OverOutputLimit(int64_t now_ms);
@@ -123,9 +125,9 @@ class Session final : public net::Connection::Handler,
   int64_t over_soft_since_ms_ = 0;
   // When the session began waiting for the client to read its replies, or 0 if it is not waiting.
   int64_t unread_since_ns_ = 0;
-  size_t read_ahead_ = 0;       // The session's share of Backpressure::read_ahead.
-  int64_t stuck_since_ms_ = 0;  // When IsStuck last saw progress.
-  size_t stuck_unsent_ = 0;     // The unsent bytes at the last tick.
+  int64_t progress_ms_ = 0;      // When CheckProgress last saw progress.
+  uint64_t progress_bytes_ = 0;  // The bytes received and sent until then.
+  memory::Reservation unsent_memory_{memory::Use::kReplies};
   size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.
   int64_t reply_peak_since_ms_ = 0;
 };

@@ -9,13 +9,9 @@ namespace kiwi::request {
 
 namespace {
 
-// The maximum total reply size of one EXEC or one applied pass, in bytes. Applies only if
-// client-output-buffer-limit sets no hard limit.
-constexpr size_t kReplyBytesMax = size_t{1} << 30;
-
 size_t OwnReplyBytesMax(const SessionServices& services) {
   const size_t hard = services.settings->output_limit().hard_bytes;
-  return hard != 0 ? hard : kReplyBytesMax;
+  return hard != 0 ? hard : SIZE_MAX;
 }
 
 }  // namespace
@@ -141,11 +137,31 @@ size_t SessionState::ReplyBytesMax() const {
   return std::min(own, shared);
 }
 
-bool SessionState::CheckReplyBytes(size_t bytes) {
+bool SessionState::CheckReplies(resp::ReplyMemory& memory, size_t bytes) {
+  const size_t covered = std::max(resp::ReplyWriter::kUnreservedBytes, memory.reservation.bytes());
+  if (memory.refused || (bytes > covered && !memory.reservation.TryResize(bytes))) {
+    exceeded_limit_ = ClientLimit::kContainer;
+    return false;
+  }
   if (bytes <= ReplyBytesMax()) return true;
   exceeded_limit_ = bytes > OwnReplyBytesMax(services_) ? ClientLimit::kOutputBuffer
                                                         : ClientLimit::kClientsMemory;
   return false;
+}
+
+// EXEC copies a transaction into a record.
+size_t SessionState::KeptBytes() const {
+  return 2 * (multi.bytes() + multi.queue.size() * sizeof(QueuedCommands::Queued)) +
+         subscriptions_.bytes();
+}
+
+bool SessionState::ReserveFor(const commands::Command& command, commands::Args args) {
+  constexpr size_t kTableBytesPerName = 512;
+  const bool registers =
+      command.Is(commands::Special::kWatch) || command.Is(commands::Special::kSubscribe);
+  const size_t bytes = KeptBytes() + 2 * QueuedCommands::BytesOf(args) +
+                       (registers ? args.size() * kTableBytesPerName : 0);
+  return bytes <= kUnreservedClientBytes || kept_.TryResize(bytes);
 }
 
 void SessionState::SetReplyMode(commands::ReplyMode mode) {

@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "base/scheduler/priority.h"
 #include "base/status.h"
 #include "base/trace.h"
@@ -27,6 +28,7 @@
 #include "commands/acl/users.h"
 #include "commands/core/session_view.h"
 #include "net/loop.h"
+#include "net/resp/reply_writer.h"
 #include "request/transaction.h"
 
 namespace kiwi::net {
@@ -130,6 +132,9 @@ class Login {
 // Identifies which limit a client has exceeded. The server disconnects such a client.
 enum class ClientLimit : uint8_t { kNone, kQueryBuffer, kOutputBuffer, kClientsMemory, kContainer };
 
+// A connection needs no reservation for this much input, nor for this much unsent output.
+inline constexpr size_t kUnreservedClientBytes = 16 << 10;
+
 class SessionState final : public commands::SessionView {
  public:
   // `services`, `loop` and `receiver` must outlive this object. `is_local` is true for a Unix
@@ -158,14 +163,21 @@ class SessionState final : public commands::SessionView {
   bool DropsReply();
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
   // Checks the total size of the replies to one EXEC or one applied pass, which are produced all at
-  // once without waiting for the client to read. Returns false if they exceed a limit. The session
-  // then closes without answering.
-  bool CheckReplyBytes(size_t bytes);
-  size_t ReplyBytesMax() const;  // The most that CheckReplyBytes accepts.
+  // once without waiting for the client to read. Returns false if they exceed a limit, or do not
+  // fit into `memory`. The session then closes without answering.
+  bool CheckReplies(resp::ReplyMemory& memory, size_t bytes);
+  size_t ReplyBytesMax() const;  // The most that CheckReplies accepts.
   void NoteExceeded(ClientLimit limit) { exceeded_limit_ = limit; }
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
 
   // --- requests ---
+  // Reserves memory for keeping `args` as a queued command, as watches or as subscriptions. Returns
+  // false if the account has no room.
+  bool ReserveFor(const commands::Command& command, commands::Args args);
+  // Releases what ReserveFor has reserved beyond the present need.
+  void TrimReservation() {
+    if (kept_.bytes() != 0) kept_.Resize(KeptBytes());
+  }
   // Returns the priority of a request. `command` is null for an unknown command.
   scheduler::Priority PriorityOf(const commands::Command* command) const {
     return priority_chosen_ || command == nullptr
@@ -250,6 +262,8 @@ class SessionState final : public commands::SessionView {
   std::vector<runtime::Future<Status>>& reply_holds() override { return reply_holds_; }
 
  private:
+  size_t KeptBytes() const;
+
   const SessionServices& services_;
   const bool is_local_;
   net::Loop* loop_;
@@ -273,6 +287,7 @@ class SessionState final : public commands::SessionView {
   pubsub::ClientTracking tracking_;
   replicas::ReplicaClient replica_;
   std::vector<runtime::Future<Status>> reply_holds_;
+  memory::Reservation kept_{memory::Use::kInput};
 };
 
 }  // namespace kiwi::request

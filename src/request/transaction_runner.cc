@@ -105,6 +105,8 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
+    if (!session.ReserveFor(*request.command, args))
+      return recorder_->Reject(batch, request, memory::kNoRoomError);
     // In a sharded cluster, a transaction cannot change settings, because the change would have to
     // reach all shards.
     const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
@@ -124,6 +126,9 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
     if (!session.multi.elided_watch) session.multi.elided_watch = batch.pass.next;
     return AnswerStatus(batch, request);
   }
+
+  if (!session.ReserveFor(*request.command, batch.ArgsOf(request)))
+    return recorder_->Reject(batch, request, memory::kNoRoomError);
 
   // Wait until the entry with the client's last write is fully applied, or EXEC could mistake that
   // write for a later change.
@@ -295,7 +300,9 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
                                          : reads_->Run(batch, call, access, deferred, reply);
     }
 
-    const bool fits = session.CheckReplyBytes(reply.buffer().size() - begin);
+    // The next reply must begin within the room, since nodes compare whether a script has failed.
+    static_cast<void>(reply.MakeRoom(1));
+    const bool fits = session.CheckReplies(batch.outcome.memory, reply.buffer().size() - begin);
     if (fits && !reply.discards()) return true;
     // The reply is unwanted, or so large that the client will be disconnected. The remaining writes
     // must still run, because they run on the other nodes.

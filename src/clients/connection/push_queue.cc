@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/memory_account.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 
@@ -21,7 +22,8 @@ void PushQueue::Add(const PushMessage& message) {
   bytes_ += message->size() + kOverhead;
   const OutputLimit limit =
       replica_ ? settings_.replica_output_limit() : settings_.pubsub_output_limit();
-  if (limit.hard_bytes != 0 && bytes_ > limit.hard_bytes) {
+  if ((limit.hard_bytes != 0 && bytes_ > limit.hard_bytes) ||
+      !memory::Account::OfProcess().Tolerates(bytes_)) {
     Drop();
   } else {
     messages_.push_back(message);

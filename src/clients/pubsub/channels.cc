@@ -16,16 +16,24 @@ namespace {
 connection::PushMessage EncodeMessage(std::string_view type, std::string_view pattern,
                                       std::string_view channel, std::string_view message) {
   constexpr size_t kFraming = 64;
-  auto bytes = std::make_shared<std::string>();
-  bytes->reserve(kFraming + pattern.size() + channel.size() + message.size());
-  ReplyWriter writer(bytes.get(), 2);
+  constexpr size_t kUnreservedBytes = 1024;
+  struct Encoded {
+    std::string bytes;
+    memory::Reservation reservation{memory::Use::kReplies};
+  };
+  const auto encoded = std::make_shared<Encoded>();
+  const size_t size = kFraming + pattern.size() + channel.size() + message.size();
+  // Each matching pattern gets a copy. PushQueue drops the receivers whose messages do not fit.
+  if (size > kUnreservedBytes) encoded->reservation.Resize(size);
+  encoded->bytes.reserve(size);
+  ReplyWriter writer(&encoded->bytes, 2);
   const bool by_pattern = type == "pmessage";
   writer.Array(by_pattern ? 4 : 3);
   writer.Bulk(type);
   if (by_pattern) writer.Bulk(pattern);
   writer.Bulk(channel);
   writer.Bulk(message);
-  return bytes;
+  return {encoded, &encoded->bytes};
 }
 
 void SendToAll(const Channel& channel, const connection::PushMessage& message,

@@ -44,6 +44,7 @@ void Tracking::NoteRead(uint64_t client_id, std::string_view key) {
     if (found == part.keys.end()) {
       found = part.keys.emplace(std::string(key), Readers()).first;
       ++key_count_;
+      key_bytes_ += key.size();
     }
     Readers& readers = found->second;
     const auto place = std::lower_bound(readers.begin(), readers.end(), client_id);
@@ -51,8 +52,19 @@ void Tracking::NoteRead(uint64_t client_id, std::string_view key) {
     readers.insert(place, client_id);
     ++item_count_;
   }
-  const size_t limit = max_keys_.load(std::memory_order_relaxed);
-  if (limit != 0 && key_count_.load(std::memory_order_relaxed) > limit) EvictOne(part, key);
+  if (IsTooLarge()) EvictOne(part, key);
+}
+
+size_t Tracking::TableBytes() const {
+  constexpr size_t kBytesPerKey = 112;
+  return key_bytes_ + key_count_ * kBytesPerKey + item_count_ * sizeof(uint64_t);
+}
+
+// The table can always shrink, so it leaves most of the account to requests.
+bool Tracking::IsTooLarge() const {
+  const size_t limit = max_keys_;
+  return (limit != 0 && key_count_ > limit) ||
+         !memory::Account::OfProcess().Tolerates(4 * TableBytes());
 }
 
 bool Tracking::EvictOne(Part& part, std::string_view except) {
@@ -68,16 +80,18 @@ bool Tracking::EvictOne(Part& part, std::string_view except) {
     part.keys.erase(victim);
   }
   --key_count_;
+  key_bytes_ -= key.size();
   item_count_ -= readers.size();
   NotifyReaders(readers, key, 0);
   return true;
 }
 
 void Tracking::Maintain() {
-  const size_t limit = max_keys_;
-  for (size_t i = 0, empty = 0; limit != 0 && key_count_ > limit && empty < kParts; ++i) {
+  for (size_t i = 0, empty = 0; IsTooLarge() && empty < kParts; ++i) {
     empty = EvictOne(parts_[i % kParts], {}) ? 0 : empty + 1;
   }
+  WriterLock lock(mu_);
+  memory_.Resize(TableBytes());
 }
 
 TrackingStats Tracking::stats() const {
@@ -111,6 +125,7 @@ void Tracking::Invalidate(std::string_view key, uint64_t cause_id) {
       readers = std::move(found->second);
       part.keys.erase(found);
       --key_count_;
+      key_bytes_ -= key.size();
       item_count_ -= readers.size();
     }
   }
@@ -145,7 +160,10 @@ void Tracking::OnEntryApplied() {
     for (Part& part : parts_) {
       MutexLock lock(part.mu);
       key_count_ -= part.keys.size();
-      for (const auto& [key, readers] : part.keys) item_count_ -= readers.size();
+      for (const auto& [key, readers] : part.keys) {
+        key_bytes_ -= key.size();
+        item_count_ -= readers.size();
+      }
       part.keys.clear();
     }
     ReaderLock lock(mu_);
@@ -187,7 +205,11 @@ void ClientTracking::NoteRead(const commands::Command& command, commands::Args a
     tracking_->NoteRead(record_->id, args[static_cast<size_t>(position)]);
 }
 
-void ClientTracking::Enable(TrackingOptions options) {
+bool ClientTracking::Enable(TrackingOptions options) {
+  constexpr size_t kBytesPerPrefix = 256;
+  size_t bytes = 0;
+  for (const std::string& prefix : options.prefixes) bytes += 3 * prefix.size() + kBytesPerPrefix;
+  if (!prefix_memory_.TryGrow(bytes)) return false;
   pushes_->Open();
   if (options.broadcast && options.prefixes.empty() && !on()) options.prefixes.emplace_back();
   const std::vector<std::string> added = options.prefixes;
@@ -201,12 +223,14 @@ void ClientTracking::Enable(TrackingOptions options) {
   tracking_->Add(client, added);
   client_ = std::move(client);
   UpdateRecord();
+  return true;
 }
 
 void ClientTracking::Disable() {
   if (!on()) return;
   tracking_->Remove(*client_);
   client_.reset();
+  prefix_memory_.Resize(0);
   caching_given_ = false;
   UpdateRecord();
 }

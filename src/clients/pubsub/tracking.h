@@ -22,6 +22,7 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
 #include "clients/connection/client_registry.h"
@@ -77,8 +78,8 @@ class Tracking final : public keyspace::ChangeListener {
     max_keys_ = keys;
     Maintain();
   }
-  // Invalidates keys until the number of tracked keys is within the limit. Call this several times
-  // a second, and call PushQueue::Wake afterwards.
+  // Invalidates keys until the table is within its limit, and fits into memory. Call this several
+  // times a second, and call PushQueue::Wake afterwards.
   void Maintain() KIWI_EXCLUDES(mu_);
   TrackingStats stats() const KIWI_EXCLUDES(mu_);
   void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
@@ -111,6 +112,8 @@ class Tracking final : public keyspace::ChangeListener {
   void Invalidate(std::string_view key, uint64_t cause_id) KIWI_EXCLUDES(mu_);
   void NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id)
       KIWI_EXCLUDES(mu_);
+  size_t TableBytes() const;
+  bool IsTooLarge() const;
   bool EvictOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
   void Send(const TrackedClient& client, std::span<const std::string_view> keys) const {
     invalidations_.Send(*client.record, client.options.redirect, keys);
@@ -122,12 +125,14 @@ class Tracking final : public keyspace::ChangeListener {
   std::atomic<size_t> client_count_{0};
   std::atomic<size_t> prefix_count_{0};
   std::atomic<size_t> key_count_{0};
+  std::atomic<size_t> key_bytes_{0};
   std::atomic<size_t> item_count_{0};
   std::atomic<bool> emptied_{false};  // The current entry has emptied a database.
   std::atomic<bool> changed_{false};  // The current entry has changed a key with a tracked prefix.
   std::array<Part, kParts> parts_;
 
   mutable SharedMutex mu_;
+  memory::Reservation memory_ KIWI_GUARDED_BY(mu_) = memory::Reservation(memory::Use::kInput);
   std::unordered_map<uint64_t, std::shared_ptr<const TrackedClient>> clients_ KIWI_GUARDED_BY(mu_);
   std::unordered_map<std::string, Prefix, StringHash, std::equal_to<>> prefixes_
       KIWI_GUARDED_BY(mu_);
@@ -163,7 +168,8 @@ class ClientTracking {
   // Returns true if the REDIRECT target, which receives the invalidations, has disconnected.
   bool redirect_broken() const { return record_->Has(connection::ClientRecord::kRedirectBroken); }
   // Replaces the options, except that the prefixes are added to the existing ones.
-  void Enable(TrackingOptions options);
+  // Returns false, and changes nothing, if the prefixes do not fit into memory.
+  bool Enable(TrackingOptions options);
   void Disable();
   void GiveCaching() { caching_given_ = true; }
   // The result of the latest search for a REDIRECT target on the other nodes.
@@ -179,6 +185,7 @@ class ClientTracking {
   std::shared_ptr<const TrackedClient> client_;  // Null while tracking is off.
   RedirectTarget located_;
   bool caching_given_ = false;
+  memory::Reservation prefix_memory_{memory::Use::kInput};
 };
 
 config::Rows TrackingRows(size_t& max_keys);

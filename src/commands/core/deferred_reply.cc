@@ -48,7 +48,7 @@ void DeferredReply::TakeBack(size_t parts) {
   }
 }
 
-bool DeferredReply::Run(std::string* buffer, size_t enough) {
+bool DeferredReply::Run(std::string* buffer, size_t enough, resp::ReplyMemory* memory) {
   dropped_.clear();
   if (parts_.empty()) return true;
   const size_t begin = parts_.front().at;
@@ -60,12 +60,13 @@ bool DeferredReply::Run(std::string* buffer, size_t enough) {
   while (next_ < parts_.size() && buffer->size() < enough) {
     const Part part = std::move(parts_[next_++]);  // Frees its cursor before the next part runs.
     bytes_ -= part.bytes;
-    ReplyWriter reply(buffer, part.resp_version);
+    ReplyWriter reply(buffer, part.resp_version, memory);
     if (part.write) {
       complete = complete && part.write(reply);
-    } else {
+    } else if (reply.MakeRoom(part.bytes)) {
       buffer->append(part.shared.bytes);
     }
+    if (reply.refused()) next_ = parts_.size();
     const size_t end = next_ < parts_.size() ? parts_[next_].at - begin : tail_.size();
     buffer->append(tail_, tail_used_, end - tail_used_);
     tail_used_ = end;
@@ -117,7 +118,7 @@ bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t of
   const auto cursor = std::make_shared<StringCursor>(ctx.keyspace, object, offset, bytes.size());
   ctx.deferred->Add(ctx.reply, bytes.size(), [cursor](ReplyWriter& reply) {
     reply.BulkHeader(cursor->size());
-    cursor->AppendTo(&reply.buffer());
+    if (reply.MakeRoom(cursor->size())) cursor->AppendTo(&reply.buffer());
     reply.BulkEnd();
     return true;
   });

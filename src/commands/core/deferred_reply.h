@@ -84,8 +84,10 @@ class DeferredReply {
   void set_steps_max(size_t steps) { steps_max_ = steps; }
   // Writes pending parts into `buffer`, the handlers' reply buffer, until the buffer holds `enough`
   // bytes. While pending() is true, the caller may empty the buffer and call again. Returns false
-  // if a Write returned false; the read must then run again. Shared parts are copied.
-  bool Run(std::string* buffer, size_t enough = std::string::npos);
+  // if a Write returned false; the read must then run again. Shared parts are copied. It stops
+  // early if `memory`, the buffer's reservation, is refused.
+  bool Run(std::string* buffer, size_t enough = std::string::npos,
+           resp::ReplyMemory* memory = nullptr);
   // Moves all parts to `splices`, which must belong to the handlers' reply buffer. Call this
   // instead of Run, and only if pending() is false.
   void TakeShared(Splices* splices);

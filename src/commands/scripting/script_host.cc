@@ -161,9 +161,12 @@ bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes,
                       int64_t* work_left) noexcept {
   Budget& left = budget();
   left.set_work_left(*work_left);
-  resp::ReplyWriter reply(reply_bytes, resp_version);
+  resp::ReplyMemory memory;
+  const bool logged = ctx_.session == nullptr;
+  resp::ReplyWriter reply(reply_bytes, resp_version, logged ? nullptr : &memory);
   reply.set_limit(std::min(static_cast<size_t>(left.growth_left()), lua::Heap::kBytes));
   const bool goes_on = CheckAndRun(args, reply);
+  if (reply.refused()) reply.ReplaceRefused(0);
   if (left.overdrawn() || reply.overflowed()) left.Exhaust();
   *work_left = left.work_left();
   return goes_on;

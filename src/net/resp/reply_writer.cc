@@ -29,8 +29,31 @@ inline char* PutHeader(char* out, char type, int64_t value) {
 
 }  // namespace
 
+bool ReplyWriter::Extend(size_t bytes) {
+  const size_t end = out_->size() + bytes;
+  if (end > kept_bytes_ || refused()) return false;
+  const size_t room = std::min(kept_bytes_, end + kUnreservedBytes / 4);
+  // A buffer that grows is copied.
+  if (memory_ != nullptr && !memory_->reservation.TryResize(room + out_->size() / 2)) {
+    memory_->refused = true;
+    return false;
+  }
+  out_->reserve(room);
+  room_bytes_ = room;
+  return true;
+}
+
+void ReplyWriter::ReplaceRefused(size_t begin) {
+  out_->resize(begin);
+  if (begin < out_->capacity() / 4) out_->shrink_to_fit();
+  memory_->refused = false;
+  memory_->reservation.Resize(begin);
+  ReplyWriter(out_, 2).Error(memory::kNoRoomError);
+  room_bytes_ = std::min(room_bytes_, begin + kUnreservedBytes);
+}
+
 inline bool ReplyWriter::Discard(size_t bytes) {
-  if (out_->size() <= kept_bytes_) [[likely]]
+  if (MakeRoom(0)) [[likely]]
     return false;
   discarded_bytes_ += bytes;
   return true;
@@ -78,7 +101,7 @@ void ReplyWriter::Bulk(std::string_view bytes) {
     *end++ = '\n';
     return Append({buffer, static_cast<size_t>(end - buffer)});
   }
-  if (out_->size() + bytes.size() > kept_bytes_) [[unlikely]] {
+  if (!MakeRoom(bytes.size())) [[unlikely]] {
     discarded_bytes_ += static_cast<size_t>(end - buffer) + bytes.size() + 2;
     return;
   }

@@ -3,21 +3,49 @@
 // follow.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <string>
 #include <string_view>
 
+#include "base/memory_account.h"
+
 namespace kiwi::resp {
+
+// The reservation for a buffer of replies, which all its writers share.
+struct ReplyMemory {
+  memory::Reservation reservation{memory::Use::kReplies};
+  // A value did not fit, and was omitted. The owner must not send that reply.
+  bool refused = false;
+};
 
 // Not thread-safe. The buffer must outlive the writer.
 class ReplyWriter {
  public:
+  static constexpr size_t kUnreservedBytes = 64 << 10;
+
   ReplyWriter(std::string* out, int resp_version) : out_(out), resp3_(resp_version == 3) {}
+  // Once it has written `unreserved_bytes`, the writer reserves the whole buffer from `memory`,
+  // unless that is null. After a refusal it acts as after DiscardAfter, so no handler notices.
+  ReplyWriter(std::string* out, int resp_version, ReplyMemory* memory,
+              size_t unreserved_bytes = kUnreservedBytes)
+      : out_(out),
+        resp3_(resp_version == 3),
+        memory_(memory),
+        room_bytes_(out->size() + unreserved_bytes) {}
 
   bool resp3() const { return resp3_; }
   void set_resp_version(int version) { resp3_ = version == 3; }
   std::string& buffer() { return *out_; }
+  ReplyMemory* reply_memory() const { return memory_; }
+  bool refused() const { return memory_ != nullptr && memory_->refused; }
+  // Replaces a refused reply, which starts at offset `begin`, with an OOM error.
+  void ReplaceRefused(size_t begin);
+  // Call this before appending `bytes` to buffer() directly. Returns false if they must be omitted.
+  [[nodiscard]] bool MakeRoom(size_t bytes) {
+    return out_->size() + bytes <= room_bytes_ || Extend(bytes);
+  }
 
   // Limits the size of the buffer. The first bulk string that does not fit, and all later ones, are
   // omitted. overflowed() then returns true, and the caller must discard the reply.
@@ -33,7 +61,10 @@ class ReplyWriter {
   // Declares that nobody will read the reply if the buffer grows beyond `bytes`. Values past that
   // size are then counted instead of stored. Unlike set_limit, this does not change what a handler
   // does. An error that begins within that size is always stored.
-  void DiscardAfter(size_t bytes) { kept_bytes_ = bytes; }
+  void DiscardAfter(size_t bytes) {
+    kept_bytes_ = bytes;
+    room_bytes_ = std::min(room_bytes_, bytes);
+  }
   bool discards() const { return kept_bytes_ != SIZE_MAX; }
   size_t discarded_bytes() const { return discarded_bytes_; }
 
@@ -69,12 +100,15 @@ class ReplyWriter {
   void Header(char type, int64_t value);
   void Append(std::string_view bytes);
   void Line(char type, std::string_view text);
-  // Returns true, and counts a value of `bytes` as discarded, if the buffer is beyond kept_bytes_.
+  // Returns true, and counts a value of `bytes` as discarded, if it would begin beyond the room.
   bool Discard(size_t bytes);
+  bool Extend(size_t bytes);
 
   std::string* out_;
   bool resp3_;
   bool overflowed_ = false;
+  ReplyMemory* memory_ = nullptr;
+  size_t room_bytes_ = SIZE_MAX;  // The buffer may grow to this size without a further check.
   size_t limit_bytes_ = SIZE_MAX;
   size_t kept_bytes_ = SIZE_MAX;
   size_t discarded_bytes_ = 0;

@@ -1,6 +1,8 @@
 #include "net/resp/request_parser.h"
 
+#include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "base/numbers.h"
 #include "base/split_args.h"
@@ -70,6 +72,30 @@ ParseStatus RequestParser::Next(std::string_view input, const ParserLimits& limi
     }
     return status;
   }
+}
+
+ParseStatus RequestParser::Skip(std::string_view input, const ParserLimits& limits,
+                                size_t* consumed) {
+  std::vector<Span>().swap(spans_);
+  bytes_wanted_ = 0;
+  size_t& at = *consumed;
+  for (at = std::exchange(position_, 0); args_missing_ > 0; --args_missing_) {
+    if (bulk_length_ < 0) {
+      scanned_ = 0;
+      const LengthStatus status = ReadLengthSlow(input, at, '$', limits, &bulk_length_, &at);
+      if (status == LengthStatus::kNeedMore) return ParseStatus::kNeedMore;
+      if (status != LengthStatus::kOk) return FailLength(status, input[at]);
+    }
+    const size_t arrived = std::min(input.size() - at, static_cast<size_t>(bulk_length_));
+    at += arrived;
+    bulk_length_ -= static_cast<int64_t>(arrived);
+    if (input.size() - at < 2) return ParseStatus::kNeedMore;
+    if (!IsCrlf(input.data() + at)) return Fail(kInvalidCrlf);
+    at += 2;
+    bulk_length_ = -1;
+  }
+  Reset();
+  return ParseStatus::kRequest;
 }
 
 ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& limits,

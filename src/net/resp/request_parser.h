@@ -45,6 +45,13 @@ class RequestParser {
   // After kNeedMore, the minimum size that `input` must reach, or 0 if unknown. Lets the caller
   // reserve memory once for a large value.
   size_t bytes_wanted() const { return bytes_wanted_; }
+  // After kNeedMore, the number of complete arguments in the partial request.
+  size_t args_held() const { return spans_.size(); }
+  // Returns true if the partial request is an array whose header is complete.
+  bool can_skip() const { return args_missing_ > 0; }
+  // Gives up the partial request. Call it instead of Next, once can_skip() is true and until it
+  // returns kRequest at the request's end, or kError. The caller must drop *consumed bytes.
+  ParseStatus Skip(std::string_view input, const ParserLimits& limits, size_t* consumed);
   // Discards the state of a partial request.
   void Reset();
 

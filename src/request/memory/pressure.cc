@@ -13,7 +13,6 @@ namespace {
 constexpr uint64_t kHighPercent = 80;
 constexpr uint64_t kGoalPercent = 85;
 constexpr uint64_t kCriticalPercent = 90;
-constexpr uint64_t kSheddingPercent = 93;
 // A byte of arguments may take this many bytes of memory until the next sample.
 constexpr uint64_t kMemoryPerByte = 8;
 constexpr uint64_t kCreditBytesMin = 1 << 20;
@@ -48,7 +47,6 @@ void Pressure::Sample() {
     usage_ = sample_().value_or(Usage());
   }
   high_ = usage_.BytesAbove(kHighPercent) != 0;
-  sheds_clients_ = usage_.BytesAbove(kSheddingPercent) != 0;
   credit_ = static_cast<int64_t>(
       std::max(kCreditBytesMin, usage_.BytesBelow(kCriticalPercent) / kMemoryPerByte));
   if (usage_.BytesAbove(kCriticalPercent) == 0) {

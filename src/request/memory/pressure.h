@@ -6,8 +6,7 @@
 //   above 90 %  Writes that add memory wait, on all members. If defragmentation cannot help, a
 //               cache lowers its eviction target, at most by half. If that cannot help either, this
 //               node answers OOM.
-//   above 93 %  Writes have stopped, so replies are what still grows. Clients are closed if they
-//               make large reads, or leave large replies unread.
+//   above 93 %  The account for requests and replies is empty (base/memory_account.h).
 #pragma once
 
 #include <atomic>
@@ -54,14 +53,6 @@ class Pressure {
 
   // Call before admitting a write with `bytes` of arguments. Samples the usage every few megabytes.
   Verdict Admit(uint64_t bytes) KIWI_EXCLUDES(mu_);
-  // Call after producing replies. Large ones count towards the next sample.
-  void NoteReplies(uint64_t bytes) KIWI_EXCLUDES(mu_) {
-    if (bytes >= kLargeReplyBytes) Spend(bytes);
-  }
-  // Returns true if a client that holds `bytes` of replies should be closed.
-  bool Sheds(uint64_t bytes) const {
-    return bytes >= kLargeReplyBytes && sheds_clients_.load(std::memory_order_relaxed);
-  }
   // Samples the usage, and returns the report for the other members. Call it ten times a second.
   Report Tick(const Relief& relief) KIWI_EXCLUDES(mu_);
   // A report holds until the next one from that member, and for at most a second.
@@ -80,8 +71,6 @@ class Pressure {
     int64_t at_ns = 0;
   };
 
-  static constexpr uint64_t kLargeReplyBytes = 64 << 10;
-
   void Spend(uint64_t bytes) KIWI_EXCLUDES(mu_);
   void Sample() KIWI_REQUIRES(mu_);
   void Publish() KIWI_REQUIRES(mu_);
@@ -90,7 +79,6 @@ class Pressure {
   Clock& clock_;
   std::atomic<int64_t> credit_{0};  // The bytes left until the next sample.
   std::atomic<bool> high_{false};
-  std::atomic<bool> sheds_clients_{false};
   // These two include the reports of the other members.
   std::atomic<Verdict> verdict_{Verdict::kAdmit};
   std::atomic<uint64_t> cut_bytes_{0};

@@ -48,7 +48,7 @@ TEST_F(MemoryAccountTest, ARequestThatNeverFitsIsNoContention) {
 TEST_F(MemoryAccountTest, GrowthInStepsStopsAtHalf) {
   Reservation growing = Empty();
   while (growing.TryGrow(kMb)) used_ += kMb;
-  EXPECT_GE(growing.bytes(), 18 * kMb);
+  EXPECT_GE(growing.bytes(), 16 * kMb);
   EXPECT_LE(growing.bytes(), 22 * kMb);
 }
 

@@ -30,11 +30,6 @@ TEST_F(PressureTest, WritesNoticeTheLimitBetweenTicks) {
   percent_ = 91;
   EXPECT_EQ(pressure_.Admit(100), Verdict::kAdmit);
   EXPECT_EQ(pressure_.Admit(kPercent), Verdict::kWait);
-  EXPECT_FALSE(pressure_.Sheds(kPercent));
-  percent_ = 96;
-  pressure_.NoteReplies(kPercent);
-  EXPECT_TRUE(pressure_.Sheds(kPercent));
-  EXPECT_FALSE(pressure_.Sheds(100));
 }
 
 TEST_F(PressureTest, WritesWaitForDefragmentationButNotForLong) {

@@ -60,9 +60,9 @@ TEST(RequestsTest, OwnsReplacedArguments) {
 TEST(RequestsTest, AProtocolErrorIsTheLastRequest) {
   Requests requests;
   Add(&requests, {"get", "a"});
-  requests.AddProtocolError("Protocol error: invalid bulk length");
+  requests.AddFault(InputFault::kMalformed, "Protocol error: invalid bulk length");
   ASSERT_EQ(requests.size(), 2u);
-  EXPECT_TRUE(requests[1].protocol_error);
+  EXPECT_EQ(requests[1].fault, InputFault::kMalformed);
   EXPECT_EQ(requests.ArgsOf(requests[1])[0], "Protocol error: invalid bulk length");
 }
 

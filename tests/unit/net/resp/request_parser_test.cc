@@ -286,5 +286,27 @@ TEST(RequestParser, ManyArgumentsInManyPieces) {
   EXPECT_EQ(args.back(), "199999");
 }
 
+TEST(RequestParserSkipTest, EndsAtTheNextRequestWhereverItBegins) {
+  const std::string request = "*3\r\n$3\r\nSET\r\n$0\r\n\r\n$12\r\n*1\r\n$2\r\nab\r\n\r\n";
+  for (size_t received = 4; received < request.size(); ++received) {
+    RequestParser parser;
+    std::string pending = request.substr(0, received);
+    std::vector<std::string_view> args;
+    size_t consumed = 0;
+    ASSERT_EQ(parser.Next(pending, {}, &args, &consumed), ParseStatus::kNeedMore);
+    ASSERT_TRUE(parser.can_skip());
+    for (const char byte : request.substr(received)) {
+      ASSERT_EQ(parser.Skip(pending, {}, &consumed), ParseStatus::kNeedMore);
+      pending = pending.substr(consumed) + byte;
+      EXPECT_LE(pending.size(), 5u);
+    }
+    pending += "PING\r\n";
+    ASSERT_EQ(parser.Skip(pending, {}, &consumed), ParseStatus::kRequest);
+    pending.erase(0, consumed);
+    ASSERT_EQ(parser.Next(pending, {}, &args, &consumed), ParseStatus::kRequest);
+    EXPECT_THAT(args, ElementsAre("PING"));
+  }
+}
+
 }  // namespace
 }  // namespace kiwi::resp
