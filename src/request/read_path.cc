@@ -344,9 +344,11 @@ AccessContext ReadPath::Now(keyspace::DueKeys* due) const {
 // missing. Otherwise the key could reappear after a failover. Keys that expired during CLIENT PAUSE
 // are deleted by the first read after the pause, as in Redis.
 bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
-                               const keyspace::DueKeys& due) const {
-  return MayExpire(batch, request, due) &&
-         (due.any() || (expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused()));
+                               const keyspace::DueKeys& due) {
+  if (!MayExpire(batch, request, due)) return false;
+  if (!dispatcher_->paused()) return due.any() || expired_left_.load(std::memory_order_relaxed);
+  expired_left_.store(true, std::memory_order_relaxed);
+  return due.any();
 }
 
 // A read waits for the deletion of expired keys, with these exceptions:
@@ -370,7 +372,6 @@ Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKe
   if (dispatcher_->paused()) {
     // Keys must not be deleted during CLIENT PAUSE. Instead, log an entry that only advances the
     // replicated clock, which is enough to hide the expired keys.
-    expired_left_.store(true, std::memory_order_relaxed);
     return batch.AwaitBarrier();
   }
   std::vector<Removal> removals;

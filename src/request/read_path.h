@@ -86,8 +86,7 @@ class ReadPath {
   }
   // Returns true if the expired keys in `due` must be deleted through the log before the request is
   // answered.
-  bool MustExpireFirst(const Batch& batch, const Request& request,
-                       const keyspace::DueKeys& due) const;
+  bool MustExpireFirst(const Batch& batch, const Request& request, const keyspace::DueKeys& due);
   // Returns true if `due` has keys and the request may wait for their deletion.
   bool MayExpire(const Batch& batch, const Request& request, const keyspace::DueKeys& due) const;
   // Ends the pass with records that delete the expired keys in `due`. The request runs again in the

@@ -161,3 +161,15 @@ def test_keys_do_not_expire_while_the_log_fails(start_node):
         past(deadline)
         assert client.command("GET", "k") == b"v"
         assert client.command("PTTL", "k") == 0
+
+
+def test_the_first_read_after_a_pause_deletes_a_key_that_is_hidden_already(client):
+    """Regression test: it did so only if a read during the pause had advanced the replicated clock itself."""
+    past(make(client, 1, "key"))
+    assert client.command("SET", "other", 1) == "OK"
+    assert client.command("CLIENT", "PAUSE", 1_000_000, "WRITE") == "OK"
+    assert client.command("GET", "key") is None
+    assert info(client, "stats")["expired_keys"] == "0"
+    assert client.command("CLIENT", "UNPAUSE") == "OK"
+    assert client.command("GET", "key") is None
+    assert info(client, "stats")["expired_keys"] == "1"
