@@ -16,6 +16,7 @@
 #include "base/trace.h"
 #include "clients/connection/client_filter.h"
 #include "clients/connection/client_registry.h"
+#include "clients/connection/handshake.h"
 #include "clients/peers/peer_calls.h"
 #include "clients/pubsub/tracking.h"
 #include "commands/acl/users.h"
@@ -345,6 +346,7 @@ void GetName(Context& ctx) {
 
 void SetName(Context& ctx) {
   if (!ValidClientName(ctx.args[2])) return ctx.reply.Error(kInvalidClientName);
+  if (ctx.args[2].size() > kClientNameBytesMax) return ctx.reply.Error(kClientNameTooLong);
   ctx.session->SetName(ctx.args[2]);
   ctx.reply.Ok();
 }
@@ -360,6 +362,7 @@ void SetInfo(Context& ctx) {
     return ctx.reply.Error("ERR " + std::string(is_name ? "lib-name" : "lib-ver") +
                            " cannot contain spaces, newlines or special characters.");
   }
+  if (value.size() > kClientNameBytesMax) return ctx.reply.Error(kClientNameTooLong);
   if (is_name) {
     ctx.session->SetLibraryName(value);
   } else {

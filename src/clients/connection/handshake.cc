@@ -36,6 +36,7 @@ std::string ParseHelloOptions(Args args, HelloOptions* options) {
       options->login = parser.Take(2);
     } else if (parser.Eat("setname", 1)) {
       parser.Require(ValidClientName(options->name.emplace(parser.Next())), kInvalidClientName);
+      parser.Require(options->name->size() <= kClientNameBytesMax, kClientNameTooLong);
     } else {
       parser.Fail("ERR Syntax error in HELLO option '" + std::string(UpToNul(parser.Peek())) + "'");
     }

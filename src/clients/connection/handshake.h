@@ -9,6 +9,10 @@
 
 namespace kiwi::commands {
 
+// CLIENT LIST copies the names of all clients and of their libraries, on every node.
+inline constexpr size_t kClientNameBytesMax = 16 << 10;
+inline constexpr std::string_view kClientNameTooLong = "ERR the name is longer than 16 KB";
+
 // The connection that AUTH and HELLO act on.
 class Handshake {
  public:

@@ -343,8 +343,9 @@ bool Similar(const AclLogEntry& a, const AclLogEntry& b) {
 }  // namespace
 
 void AclLog::Add(AclLogEntry entry) {
-  if (entry.denied.object.size() > kObjectBytesMax) entry.denied.object.resize(kObjectBytesMax);
-  if (entry.user.size() > kObjectBytesMax) entry.user.resize(kObjectBytesMax);
+  // resize would keep the memory.
+  entry.denied.object = entry.denied.object.substr(0, kObjectBytesMax);
+  entry.user = entry.user.substr(0, kObjectBytesMax);
   MutexLock lock(mu_);
   ++totals_[entry.denied.kind];
   const auto end =

@@ -91,8 +91,9 @@ def test_list_kill_and_unblock_reach_all_nodes(nodes):
         assert_closed(worker)
 
     # A long list takes the bulk lane.
-    wide = connect(nodes[2], ("CLIENT", "SETNAME", "w" * 100_000))
-    assert wide.id in listed(admin)
+    wide, *others = (connect(nodes[2], ("CLIENT", "SETNAME", "w" * 16_000)) for _ in range(7))
+    assert {client.id for client in (wide, *others)} <= set(listed(admin))
+    assert "longer than 16 KB" in error_of(wide.command("CLIENT", "SETNAME", "w" * 17_000))
     assert admin.command("CLIENT", "KILL", "ID", admin.id, wide.id, "SKIPME", "no") == 2
     assert_closed(admin)
 
