@@ -2,7 +2,6 @@
 
 #include <utility>
 
-#include "base/glob.h"
 #include "base/hash.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_writer.h"
@@ -53,6 +52,7 @@ std::string_view Channels::Add(SubscriptionKind kind, std::string_view name,
   if (found == names.end()) {
     found = names.emplace(name, Channel()).first;
     found->second.name = found->first;
+    if (kind == SubscriptionKind::kPattern) patterns_.Add(found->first);
   }
   Channel& channel = found->second;
   subscription->channel = &channel;
@@ -78,6 +78,7 @@ void Channels::Remove(SubscriptionKind kind, Subscription* subscription) {
   channel.subscribers[last->place] = last;
   channel.subscribers.pop_back();
   if (!channel.subscribers.empty()) return;
+  if (kind == SubscriptionKind::kPattern) patterns_.Remove(channel.name);
   Table& names = tables_[static_cast<size_t>(kind)];
   names.erase(names.find(channel.name));
 }
@@ -132,11 +133,12 @@ uint64_t Channels::VisitReceivers(SubscriptionKind kind, std::string_view channe
   }
   // Pattern subscriptions do not apply to shard channels.
   if (kind == SubscriptionKind::kShardChannel) return receivers;
-  for (const auto& [pattern, subscribed] : table(SubscriptionKind::kPattern)) {
-    if (!GlobMatch(pattern, channel)) continue;
+  const Table& by_pattern = table(SubscriptionKind::kPattern);
+  patterns_.ForEachMatch(channel, [&](std::string_view pattern) {
+    const Channel& subscribed = by_pattern.find(pattern)->second;
     visit(subscribed, /*is_pattern=*/true);
     receivers += subscribed.subscribers.size();
-  }
+  });
   return receivers;
 }
 
@@ -203,7 +205,7 @@ std::vector<SubscriberCount> Channels::TakeChanges() {
 namespace {
 
 // The memory used per subscription, in this class and in Channels, not counting the name.
-constexpr size_t kOverhead = 256;
+constexpr size_t kOverhead = 320;
 
 }  // namespace
 

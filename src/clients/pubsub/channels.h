@@ -22,6 +22,7 @@
 #include "clients/connection/client_registry.h"
 #include "clients/connection/push_queue.h"
 #include "clients/pubsub/monitors.h"
+#include "clients/pubsub/pattern_index.h"
 #include "commands/core/pubsub_view.h"
 
 namespace kiwi::keyspace {
@@ -127,6 +128,7 @@ class Channels {
   mutable Mutex order_mu_;
   mutable SharedMutex mu_;
   std::array<Table, commands::kSubscriptionKinds> tables_ KIWI_GUARDED_BY(mu_);
+  PatternIndex patterns_ KIWI_GUARDED_BY(mu_);  // Points to keys in tables_.
   std::array<Names, commands::kSubscriptionKinds> changes_ KIWI_GUARDED_BY(mu_);
 };
 

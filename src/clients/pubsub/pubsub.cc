@@ -59,7 +59,7 @@ bool Pubsub::FansOut(SubscriptionKind kind, std::string_view channel) const {
   size_t work = channels_.Subscribers(kind, channel) + channels_.Count(SubscriptionKind::kPattern);
   ReaderLock lock(counts_mu_);
   for (const auto& [node, counts] : counts_)
-    work += counts[static_cast<size_t>(SubscriptionKind::kPattern)].size();
+    work += counts.by_kind[static_cast<size_t>(SubscriptionKind::kPattern)].size();
   return work > kFanOutMax;
 }
 
@@ -78,7 +78,8 @@ bool Pubsub::AnySubscribers() const {
   if (!counts_all_nodes_) return false;
   ReaderLock lock(counts_mu_);
   return std::ranges::any_of(counts_, [](const auto& node) {
-    return std::ranges::any_of(node.second, [](const auto& names) { return !names.empty(); });
+    return std::ranges::any_of(node.second.by_kind,
+                               [](const auto& names) { return !names.empty(); });
   });
 }
 
@@ -96,7 +97,7 @@ std::vector<std::string> Pubsub::Names(SubscriptionKind kind, std::string_view p
   if (counts_all_nodes_) {
     ReaderLock lock(counts_mu_);
     for (const auto& [node, counts] : counts_) {
-      for (const auto& [name, count] : counts[static_cast<size_t>(kind)]) {
+      for (const auto& [name, count] : counts.by_kind[static_cast<size_t>(kind)]) {
         if (GlobMatch(pattern, name)) names.insert(name);
       }
     }
@@ -109,7 +110,7 @@ uint64_t Pubsub::Subscribers(SubscriptionKind kind, std::string_view name) const
   if (!counts_all_nodes_) return count;
   ReaderLock lock(counts_mu_);
   for (const auto& [node, counts] : counts_) {
-    const auto& names = counts[static_cast<size_t>(kind)];
+    const auto& names = counts.by_kind[static_cast<size_t>(kind)];
     if (const auto found = names.find(name); found != names.end()) count += found->second;
   }
   return count;
@@ -119,12 +120,12 @@ uint64_t Pubsub::ReceiversElsewhere(SubscriptionKind kind, std::string_view chan
   uint64_t receivers = 0;
   ReaderLock lock(counts_mu_);
   for (const auto& [node, counts] : counts_) {
-    const auto& names = counts[static_cast<size_t>(kind)];
+    const auto& names = counts.by_kind[static_cast<size_t>(kind)];
     if (const auto found = names.find(channel); found != names.end()) receivers += found->second;
     if (kind == SubscriptionKind::kShardChannel) continue;
-    for (const auto& [pattern, count] : counts[static_cast<size_t>(SubscriptionKind::kPattern)]) {
-      if (GlobMatch(pattern, channel)) receivers += count;
-    }
+    const auto& by_pattern = counts.by_kind[static_cast<size_t>(SubscriptionKind::kPattern)];
+    counts.patterns.ForEachMatch(
+        channel, [&](std::string_view pattern) { receivers += by_pattern.find(pattern)->second; });
   }
   return receivers;
 }
@@ -236,10 +237,13 @@ void Pubsub::OnCounts(raft::NodeId from, CountsUpdate update) {
   Counts& counts = counts_[from];
   if (update.replaces_all) counts = {};
   for (SubscriberCount& channel : update.counts) {
-    auto& names = counts[static_cast<size_t>(channel.kind)];
+    auto& names = counts.by_kind[static_cast<size_t>(channel.kind)];
+    const bool is_pattern = channel.kind == SubscriptionKind::kPattern;
     if (channel.count != 0) {
-      names.insert_or_assign(std::move(channel.name), channel.count);
+      const auto [stored, added] = names.insert_or_assign(std::move(channel.name), channel.count);
+      if (added && is_pattern) counts.patterns.Add(stored->first);
     } else if (const auto found = names.find(channel.name); found != names.end()) {
+      if (is_pattern) counts.patterns.Remove(found->first);
       names.erase(found);
     }
   }

@@ -24,6 +24,7 @@
 #include "base/mutex.h"
 #include "clients/peers/peer_calls.h"
 #include "clients/pubsub/channels.h"
+#include "clients/pubsub/pattern_index.h"
 #include "clients/replicas/feed.h"
 #include "commands/core/pubsub_view.h"
 #include "raft/core/types.h"
@@ -95,8 +96,12 @@ class Pubsub final : public commands::PubsubView {
   void AddStats(metrics::Report& out);
 
  private:
-  using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
-                            commands::kSubscriptionKinds>;
+  struct Counts {
+    std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
+               commands::kSubscriptionKinds>
+        by_kind;
+    PatternIndex patterns;  // Points to keys in by_kind.
+  };
 
   // Delivers the message to this node's subscribers, and returns their number.
   uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message);

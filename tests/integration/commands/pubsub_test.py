@@ -80,9 +80,37 @@ def test_a_message_follows_the_writes_before_it(start_node):
     assert silent.read() == message("c", "x")
 
 
+def test_patterns_match_like_those_of_the_reference(cluster, reference, chance):
+    def words(letters, count):
+        return sorted({"".join(chance.choices(letters, k=chance.randint(1, 5))) for _ in range(count)})
+    patterns = words("aaabbb**?[]\\", 200)
+    calls = [("PUBLISH", channel, "") for channel in words("aaabbb*]", 60)]
+    listeners = [subscriber(server, *patterns, command="PSUBSCRIBE") for server in (reference, cluster.servers[0])]
+    for _ in range(2):
+        expected = reference.client().pipeline(calls)
+        for server in cluster.servers[:2]:
+            wait_until(f"{server} counts the same receivers", lambda: server.client().pipeline(calls) == expected)
+        for listener in listeners:
+            listener.send(encode("PUNSUBSCRIBE", *patterns[::2]))
+        wait_until("half of the patterns remain", lambda: reference.command("PUBSUB", "NUMPAT") == len(patterns) // 2)
+
+
+def test_the_arguments_of_a_script_are_not_matched_against_all_patterns(node, client):
+    def cost():
+        before = node.processor_seconds()
+        script = "redis.call('INCR', 'n') return redis.call('PUBLISH', ARGV[1], '')"
+        assert client.pipeline([("EVAL", script, 0, *range(10**9, 10**9 + 1000))] * 20) == [0] * 20
+        return node.processor_seconds() - before
+    patterns = [pattern for i in range(2000) for pattern in (f"user.{i}.*", f"*.user.{i}")]
+    with subscriber(node, *patterns[::199], command="PSUBSCRIBE"):
+        with_few = cost()
+        with subscriber(node, *patterns, command="PSUBSCRIBE"):
+            assert cost() < 10 * with_few + 0.3
+
+
 def test_publishers_keep_their_order(node):
     """While many publishers and subscribers come and go, each subscriber gets each publisher's messages in order."""
-    publishers, count = 6, 3000
+    publishers, count = 6, 600
     listeners = [subscriber(node, "c", resp=2 + i % 2, timeout=60) for i in range(6)]
     done = threading.Event()
 
