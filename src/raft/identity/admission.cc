@@ -68,6 +68,23 @@ std::string CloneOf(const NodeView& node) {
   return node.staged.starts_with(kClonePrefix) ? node.staged : std::string();
 }
 
+// Checks that every node can load the backup of a clone. Only the nodes that have restored it know
+// its feature level, so the others must support as much as one of those.
+Status CheckCloneLevel(std::span<const NodeView* const> nodes) {
+  for (const NodeView* const node : nodes) {
+    const auto vouches = [node](const NodeView* other) {
+      return !CloneOf(*other).empty() &&
+             raft::CheckFeatureLevel(other->self.feature_level, node->self.feature_level).ok();
+    };
+    if (std::ranges::any_of(nodes, vouches)) continue;
+    return {StatusCode::kInvalidArgument,
+            AddressOf(node->self).ToString() +
+                " supports a lower feature level than the nodes with the restored data: run the "
+                "same version with the same raft.feature-level-max on all nodes"};
+  }
+  return {};
+}
+
 }  // namespace
 
 void AssignRoles(uint64_t voters_max, JoinToken* record) {
@@ -142,6 +159,7 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
   if (record.staged.empty()) {
     record.hash_seed = entropy();
   } else {
+    KIWI_RETURN_IF_ERROR(CheckCloneLevel(initial_members));
     record.donor = record.reservations.front().node;
   }
   AssignRoles(initial_members.front()->peers.voters_max, &record);

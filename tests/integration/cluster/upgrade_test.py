@@ -5,7 +5,7 @@ import signal
 import subprocess
 
 from testing import paths
-from testing.cluster import STEADY, wait_equal
+from testing.cluster import STEADY, Cluster, wait_equal, wait_state
 from testing.ctl import ctl, ctl_command, succeeded, try_recover
 from testing.documents import pattern
 from testing.mixed_load import MixedLoad
@@ -149,6 +149,22 @@ def test_an_older_build_refuses_a_backup_of_a_higher_level(node, tmp_path):
     succeeded(ctl("backup", tmp_path / "backup", node=node))
     older = Server({"restore-from": tmp_path / "backup"})
     assert too_new(level) in older.refused_start()
+
+
+def test_a_clone_waits_until_all_members_support_its_level(node, tmp_path):
+    ok(node.command("SET", "k", "v"))
+    succeeded(ctl("backup", tmp_path / "backup", node=node))
+    clone = Cluster()
+    donor, _, older = clone.servers
+    donor.args["restore-from"] = tmp_path / "backup"
+    older.args[HOLD] = BASE_LEVEL
+    for server in clone.servers:
+        server.start(wait=False)
+    wait_state(donor, "uninitialized", f":{older.raft_port} supports a lower feature level")
+    older.stop()
+    del older.args[HOLD]
+    older.start(wait=False)
+    wait_until("the member has the data", lambda: older.ask("GET", "k") == b"v")
 
 
 def test_a_recovery_does_not_lower_the_level(cluster):
