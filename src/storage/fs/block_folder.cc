@@ -325,7 +325,9 @@ class FaultBlockFolder final : public BlockFolder {
   std::string Path(const std::string& name) const { return path_ + "/" + name; }
   Status Fill(const std::string& path, uint64_t size) {
     KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs_.Create(session_, path));
-    KIWI_RETURN_IF_ERROR(fault_fs_.Append(file, std::string(size, '\0')));
+    const std::string zeros(kBlockBytes, '\0');
+    for (uint64_t done = 0; done < size; done += zeros.size())
+      KIWI_RETURN_IF_ERROR(fault_fs_.Append(file, std::string_view(zeros).substr(0, size - done)));
     return fault_fs_.Sync(file);
   }
   const std::string path_;

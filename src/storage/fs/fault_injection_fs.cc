@@ -184,6 +184,10 @@ Status SystemError(const std::string& what) {
   return {code, what + ": " + std::strerror(error)};
 }
 
+bool IsAllZeros(std::string_view data) {
+  return data.starts_with('\0') && data.starts_with(data.substr(1));
+}
+
 std::string Normal(const std::string& path) {
   return std::filesystem::path(path).lexically_normal().string();
 }
@@ -213,8 +217,8 @@ class FaultInjectionFs::Node {
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  uint64_t size() const { return real_size_ + tail_.size(); }
-  uint64_t unsynced() const { return real_size_ + tail_.size() - synced_size_; }
+  uint64_t size() const { return real_size_ + tail_.size() + zeros_; }
+  uint64_t unsynced() const { return size() - synced_size_; }
 
   // Opens an existing real file.
   Status Attach(const std::string& path) {
@@ -226,7 +230,13 @@ class FaultInjectionFs::Node {
     return {};
   }
 
-  void Append(std::string_view data) { tail_.append(data); }
+  void Append(std::string_view data) {
+    if (IsAllZeros(data)) {
+      zeros_ += data.size();
+    } else {
+      tail_.append(std::exchange(zeros_, 0), '\0').append(data);
+    }
+  }
 
   Status Overwrite(uint64_t offset, std::string_view data) {
     const bool whole = offset % kFaultSectorBytes == 0 && data.size() % kFaultSectorBytes == 0;
@@ -276,6 +286,7 @@ class FaultInjectionFs::Node {
   }
 
   Status Truncate(uint64_t size_wanted) {
+    tail_.append(std::exchange(zeros_, 0), '\0');
     if (size_wanted > real_size_) {
       tail_.resize(std::min<uint64_t>(tail_.size(), size_wanted - real_size_));
     } else {
@@ -300,7 +311,9 @@ class FaultInjectionFs::Node {
       done += static_cast<size_t>(n);
     }
     if (done < wanted) {
-      std::memcpy(out + done, tail_.data() + (offset + done - real_size_), wanted - done);
+      const uint64_t at = offset + done - real_size_;
+      if (at < tail_.size()) done += tail_.copy(out + done, wanted - done, at);
+      std::memset(out + done, 0, wanted - done);
     }
     const uint64_t end = offset + wanted;
     for (auto it = changed_.lower_bound(offset / kFaultSectorBytes * kFaultSectorBytes);
@@ -326,7 +339,7 @@ class FaultInjectionFs::Node {
 
   // Moves the tail's bytes before `until` to the real file.
   Status WriteReal(uint64_t until) {
-    const size_t bytes = static_cast<size_t>(until - real_size_);
+    const size_t bytes = std::min<uint64_t>(until - real_size_, tail_.size());
     std::string data = tail_.substr(0, bytes);
     if (lost_until_ > real_size_) {
       std::fill_n(data.begin(), std::min<uint64_t>(bytes, lost_until_ - real_size_), '\0');
@@ -338,6 +351,11 @@ class FaultInjectionFs::Node {
       if (n < 0) return SystemError("cannot write");
       done += static_cast<size_t>(n);
     }
+    if (const uint64_t zeros = until - real_size_ - bytes; zeros != 0) {
+      errno = posix_fallocate(fd_, static_cast<off_t>(until - zeros), static_cast<off_t>(zeros));
+      if (errno != 0) return SystemError("cannot write");
+      zeros_ -= zeros;
+    }
     tail_.erase(0, bytes);
     real_size_ = until;
     return {};
@@ -346,6 +364,8 @@ class FaultInjectionFs::Node {
   int fd_ = -1;  // the real file; -1 until it exists
   uint64_t real_size_ = 0;
   std::string tail_;  // bytes after real_size_
+  // Zero bytes after tail_. They are only counted, because each new log segment has megabytes.
+  uint64_t zeros_ = 0;
   // Larger than real_size_ if data was synced before the file's name became durable.
   uint64_t synced_size_ = 0;
   uint64_t lost_until_ = 0;
