@@ -25,8 +25,8 @@ SUITES = {
     "9.1": (paths.ROOT / ".cache" / "valkey-9.1", ["--tags", "-slow -needs:repl", "--ignore-encoding"]),
 }
 # A run without options also sends these units through a follower, to show that a client sees no difference.
-FOLLOWER_UNITS = ("unit/keyspace", "unit/type/incr")
-SLOW_FOLLOWER_UNITS = ("unit/type/hash", "unit/type/string")
+FOLLOWER_UNITS = ("unit/type/incr",)
+SLOW_FOLLOWER_UNITS = ("unit/keyspace", "unit/type/hash", "unit/type/string")
 SLOW_CLUSTER_ENABLED_UNITS = ("unit/keyspace", "unit/multi", "unit/scripting")
 OPTIONS = {
     # The suite sends its writes one by one, so a sync for each would only measure the disk.

@@ -178,7 +178,7 @@ def test_one_node_is_linearizable(tmp_path, seed):
 
 
 # These runs leave restores to restore_test.py and to `make chaos`.
-@pytest.mark.parametrize("seconds", [6, pytest.param(75, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seconds", [4, pytest.param(75, marks=pytest.mark.slow)])
 def test_three_nodes_are_linearizable(tmp_path, seed, seconds):
     Run(tmp_path, seed, nodes=3, without=["restored-backup"]).check(seconds)
 

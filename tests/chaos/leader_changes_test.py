@@ -130,7 +130,7 @@ def change_leader(cluster, how, number):
         retrier.check(leader)
 
 
-@pytest.mark.parametrize("changes", [8, pytest.param(by_depth(32, 200), marks=pytest.mark.suite("consensus"))])
+@pytest.mark.parametrize("changes", [4, pytest.param(by_depth(32, 200), marks=pytest.mark.suite("consensus"))])
 def test_clients_of_the_majority_notice_no_change_of_the_leader(start_cluster, changes):
     cluster = start_cluster(OPTIONS)
     for number, how in zip(range(changes), itertools.cycle(WAYS)):

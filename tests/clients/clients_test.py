@@ -22,6 +22,7 @@ from testing.relay import Relay
 from testing.resp import info, ok
 from testing.server import Reference
 from testing.shards import SLOTS, form_valkey_cluster, shard_status
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -170,8 +171,7 @@ def check_program(request, program, nodes, rounds):
         script.finish()
 
 
-@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] if program.script.endswith(".js") else [])
-                                  for name, program in PROGRAMS.items() if program.quick])
+@pytest.mark.parametrize("name", slow_except("redis-py-sentinel", [name for name in PROGRAMS if PROGRAMS[name].quick]))
 def test_a_program_survives_a_failover(request, name):
     check_program(request, PROGRAMS[name], nodes=3, rounds=1)
 

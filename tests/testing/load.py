@@ -17,6 +17,7 @@ import hashlib
 import random
 import re
 import threading
+import time
 
 from testing.resp import RespError, encode
 
@@ -108,6 +109,8 @@ class Writer(threading.Thread):
             elif errors:
                 self.refused = self.refused or f"{self.label}: operation {n} got {errors[0]}"
             self.acked = n
+        if self.acked in self.skipped:
+            time.sleep(0.01)  # A refusal comes at once, so the writer would otherwise spin.
 
     def check(self, client):
         """Checks the operations of this run against the server's data. Raises Torn."""

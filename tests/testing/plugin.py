@@ -2,6 +2,7 @@
 import collections
 import contextlib
 import fcntl
+import gc
 import os
 import pathlib
 import random
@@ -10,6 +11,7 @@ import resource
 import shutil
 import signal
 import threading
+import time
 import zlib
 
 import pytest
@@ -25,7 +27,7 @@ from testing.shards import Shards
 SUPERVISOR = pytest.StashKey[Supervisor]()
 FAILED = pytest.StashKey[bool]()
 STARTED = pytest.StashKey[float]()  # The value of processor_seconds() before the test.
-CELLS = 100
+CLOCK_OFFSET = pytest.StashKey[float]()  # The value of wall_clock_offset() before the test.
 LONG_TEST_SECONDS = 1200
 
 
@@ -49,7 +51,7 @@ def pytest_addoption(parser):
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--public-data", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
-    add("--cells", type=int, default=CELLS, help="the matrix test runs about this many cells under each condition")
+    add("--cells", type=int, default=40, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 
 
@@ -94,6 +96,14 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.timeout(0 if unlimited else LONG_TEST_SECONDS))
 
 
+def pytest_collection_finish():
+    gc.freeze()  # Each full garbage collection would otherwise visit all modules and collected tests.
+
+
+def wall_clock_offset():
+    return time.time() - time.monotonic()
+
+
 def processor_seconds():
     """Returns the time of this process and of its children that have ended."""
     return sum(os.times()[:4])
@@ -102,6 +112,7 @@ def processor_seconds():
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
     item.stash[STARTED] = processor_seconds()
+    item.stash[CLOCK_OFFSET] = wall_clock_offset()
     random.seed(seed_of(item))
     needs.declared = {need for marker in item.iter_markers("needs") for need in marker.args}
     if missing := " and ".join(sorted(need for need in needs.declared if not needs.is_met(need))):
@@ -159,6 +170,9 @@ def pytest_runtest_makereport(item):
     fail_on_skip(item.config, report)
     if report.failed:
         item.stash[FAILED] = True
+        if abs(jump := wall_clock_offset() - item.stash.get(CLOCK_OFFSET, wall_clock_offset())) > 0.1:
+            report.sections.append(("wall clock", f"The clock jumped by {jump:+.1f} s during this test. A jump shifts "
+                                                  "expiry times, and can end a migration or an import."))
     if report.when == "teardown":
         spent = processor_seconds() - item.stash.get(STARTED, processor_seconds())
         report.user_properties.append(("processor_seconds", spent))

@@ -17,6 +17,7 @@ from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import Client, as_dict, info, ok
 from testing.server import Server
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 
@@ -34,7 +35,7 @@ def terms(cluster):
     return [node.status()["term"] for node in cluster.servers]
 
 
-@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.parametrize("tls", slow_except(True, [False, True]))
 def test_a_recording_shows_data_only_without_tls(tls):
     cluster = Cluster(STEADY, tls=tls)
     newcomer = cluster.new_node()

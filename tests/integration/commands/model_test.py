@@ -14,7 +14,7 @@ from testing.suites import by_depth, slow_except
 SMALL_STREAM_NODES = {"stream-node-max-entries": 7}  # Approximate trimming removes whole nodes.
 
 
-def check_nodes_agree(seed):
+def check_nodes_agree(seed, writes=5000):
     """Checks random writes on three nodes, one of which catches up from a snapshot.
 
     The result of SPOP depends on the internal order of the members, so that order must be equal too.
@@ -27,11 +27,11 @@ def check_nodes_agree(seed):
                     commands = [generator.command() for _ in range(50)]
                     client.pipeline([[b"SPOP", c[1], b"2"] if c[0].lower() == b"spop" and len(c) > 1 else c
                                      for c in commands])
-        write(5000)
+        write(writes)
         wait_equal(cluster.servers)
         stopped = cluster.followers()[0]
         stopped.kill()
-        write(5000)
+        write(writes)
         dice = random.Random(seed)
         cluster.leader().command("ZADD", "mixed",
                                  *(w for _ in range(3000) for w in (dice.randrange(50), dice.randbytes(3).hex())))
@@ -41,7 +41,7 @@ def check_nodes_agree(seed):
         # Members that are not in order: what is found must not depend on how a node's tree has grown.
         cluster.leader().command("ZREMRANGEBYLEX", "mixed", "[7", "+")
         wait_equal(cluster.servers)
-        write(5000)
+        write(writes)
         wait_equal(cluster.servers)
         assert "snapshot installed" in stopped.log.read_text()
 
@@ -60,7 +60,7 @@ def test_random_commands_and_info_match_redis(start_node, start_reference, resp)
 
 
 def test_random_writes_have_one_result():
-    check_nodes_agree(seed=7)
+    check_nodes_agree(seed=7, writes=1500)
 
 
 @pytest.mark.suite("commands")

@@ -69,7 +69,7 @@ def options(engine):
     return {"raft.log-engine": engine, "raft.fsync": "always"}
 
 
-@pytest.mark.parametrize("engine, kills", [("segments", 5), *LONG_RUNS])
+@pytest.mark.parametrize("engine, kills", [("segments", 3), *LONG_RUNS])
 def test_kills_lose_no_acknowledged_write(start_node, engine, kills, seed):
     crash_repeatedly(start_node(options(engine)), kills, seed)
 

@@ -119,7 +119,8 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
         assert client.command("DEBUG", "DIGEST") == digest
 
 
-def test_a_full_standalone_node_refuses_writes_and_recovers():
+@pytest.mark.parametrize("rounds", slow_except(1, [1, 3]))
+def test_a_full_standalone_node_refuses_writes_and_recovers(rounds):
     """State and log share one disk. Writes are refused while it is full, and no accepted write is lost."""
     server = lone_node({**OPTIONS, "raft.checkpoint-bytes": "1mb"})
 
@@ -131,7 +132,7 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
         writer.tolerate = REFUSED
         writer.start()
     wait_until("the load runs", lambda: all(w.acked > 500 for w in writers))
-    for _ in range(3):
+    for _ in range(rounds):
         server.disk.fill()
         wait_until("writes are refused", lambda: write_state().startswith("MISCONF"), 20, 0.01)
         server.disk.give_back()
@@ -210,7 +211,7 @@ def test_a_backend_preallocates_nothing_that_the_reserve_would_have_to_cover(bac
 
 
 @pytest.mark.parametrize("backend", slow_except("segments", BACKENDS))
-@pytest.mark.parametrize("restart", [False, True])
+@pytest.mark.parametrize("restart", slow_except(True, [False, True]))
 def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
     node = lone_node({"storage.backend": backend})
 
@@ -318,13 +319,14 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
     wait_until("another leads", lambda: cluster.leader() is not node)
 
 
-@pytest.mark.parametrize("cluster", slow_except("segments", BACKENDS), indirect=True)
-def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
+@pytest.mark.parametrize("cluster, rounds", [
+    ("segments", 1), *(pytest.param(backend, 3, marks=pytest.mark.slow) for backend in BACKENDS)], indirect=["cluster"])
+def test_a_node_killed_on_a_full_disk_loses_nothing(cluster, rounds):
     """A member starts on a full disk, follows, and catches up when there is space."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     writers = writers_at(leader)
-    for _ in range(3):
+    for _ in range(rounds):
         node.disk.fill()
         wait_until("its clients are refused", lambda: re.match("MISCONF", write_state(node)), 30, 0.05)
         node.kill()

@@ -168,7 +168,7 @@ def run_table(kind, situation, damages, chance, tmp_path):
 @pytest.mark.parametrize("kind, situation, damages", [
     ("newest segment", "leader with lag", ["cut short"]),
     ("checkpoint", "follower", ["flipped bit"]),
-    ("rocksdb checkpoint table", "follower", ["flipped bit"]),
+    pytest.param("rocksdb checkpoint table", "follower", ["flipped bit"], marks=pytest.mark.slow),
     ("leveldb checkpoint table", "running single", ["deleted"]),
     ("identity", "follower", ["deleted"]),
     ("newest segment", "single", ["deleted", "zeroed block"]),

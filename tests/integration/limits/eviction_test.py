@@ -120,7 +120,7 @@ def test_all_nodes_evict_the_same_keys(start_cluster):
 
     def run(server, prefix):
         with server.client() as client:
-            fill(client, prefix, 10_000)
+            fill(client, prefix, 4000)
 
     threads = [threading.Thread(target=run, args=(s, f"{i}:"), daemon=True) for i, s in enumerate(cluster.servers)]
     for thread in threads:

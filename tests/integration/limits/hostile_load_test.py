@@ -3,6 +3,7 @@
 After each kind, the test records the server's memory and descriptors, and the quiet client's waiting time. These must
 stay flat over the rounds, because an attacker could use any growth to stop the server.
 """
+import itertools
 import os
 import random
 import re
@@ -142,12 +143,12 @@ def rest_of(server, client):
     return server.rss_bytes(), descriptors, threads
 
 
-def attack(seconds, seconds_each, chance):
-    """Runs rounds of all kinds of clients until `seconds` have passed."""
+def attack(seconds, seconds_each, chance, rounds_min=1):
+    """Runs rounds of all kinds of clients until `seconds` have passed, but at least `rounds_min`."""
     print("round kind                 memory MB  descriptors  threads  quiet client ms: median   p99    max")
     rests = []
     with Server(OPTIONS) as server, server.client(ANSWER_SECONDS) as client:
-        for number, _ in enumerate(until(seconds), 1):
+        for number, _ in enumerate(itertools.zip_longest(until(seconds), range(rounds_min)), 1):
             for kind in KINDS:
                 processes = [SPAWN.Process(target=run_kind, args=(kind, server.port, seconds_each, chance.random()))
                              for _ in range(2)]
@@ -174,4 +175,4 @@ def test_a_quiet_client_is_served_beside_hostile_ones(chance):
 
 @pytest.mark.suite("limits")
 def test_memory_and_descriptors_stay_flat(chance, pytestconfig):
-    attack(pytestconfig.option.seconds or by_depth(180, 1800), by_depth(6, 20), chance)
+    attack(pytestconfig.option.seconds or by_depth(180, 1800), by_depth(6, 20), chance, rounds_min=ROUNDS_TO_WARM + 1)

@@ -5,6 +5,7 @@ from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.resp import error_of, info, ok, pairs
 from testing.server import Server
+from testing.suites import slow_except
 from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 from testing.wait import wait_until
 
@@ -77,7 +78,7 @@ def test_config_set_waits_for_the_feature_level(start_cluster):
     assert policy_and_list(follower) == ("noeviction", "all")
 
 
-@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("size", slow_except(3, [1, 3]))
 @pytest.mark.parametrize("since", ["bootstrap", "restart"])
 def test_a_configured_policy_waits_together_with_its_list(start_cluster, size, since):
     cluster = start_cluster(PINNED | (PROTECTING if since == "bootstrap" else {}), size)

@@ -64,9 +64,8 @@ def choose(table, sizes, condition, seed, pattern, count):
     A cell's name decides whether it is in a slice, so a new command or size does not exchange the other cells.
     """
     cells = [cell for command in table for cell in pairwise(Calls(command, seed), sizes, condition, seed)]
-    cells = [cell for cell in cells if re.search(pattern, str(cell))]
     if count is None or pattern:
-        return cells
+        return [cell for cell in cells if re.search(pattern, str(cell))]
     cells.sort(key=lambda cell: fraction(seed, cell))
     compared = [cell for cell in reversed(cells) if cell.calls.command.in_reference]
     needed = {*{cell.size: cell for cell in compared}.values(), *{cell.context: cell for cell in compared}.values()}

@@ -11,7 +11,6 @@ from testing.resp import Client, RespError, ok
 from testing.shards import key_slot
 from testing.wait import wait_until
 
-ROUNDS = 3
 LIBRARY = "#!lua name=counter\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)"
 # The leader may change between the admission of this script and its write.
 SLOW_SCRIPT = "for i = 1, 200 do redis.call('GET', KEYS[1]) end return redis.call('INCR', KEYS[1])"
@@ -99,8 +98,10 @@ def migration(shards):
     shards.migrate(1, 0, key_slot("k"), key_slot("k"))
 
 
-@pytest.mark.parametrize("event", [handover, restart, migration, pytest.param(crash, marks=pytest.mark.slow)])
-def test_an_event_during_a_command_causes_no_error(start_shards, event):
+@pytest.mark.parametrize("event, rounds", [
+    (handover, 1), (restart, 1), (migration, 1),
+    *(pytest.param(event, 3, marks=pytest.mark.slow) for event in (handover, restart, migration, crash))])
+def test_an_event_during_a_command_causes_no_error(start_shards, event, rounds):
     shards = start_shards(1, 3, args=STEADY | leader_changes.OPTIONS)
     shards.add_shard(shards.new_cluster(nodes=1))
     ok(shards.admin("FUNCTION", "LOAD", LIBRARY))
@@ -108,7 +109,7 @@ def test_an_event_during_a_command_causes_no_error(start_shards, event):
     with concurrent.futures.ThreadPoolExecutor(len(counters)) as pool:
         runs = [pool.submit(counter.run, ended) for counter in counters]
         try:
-            for _ in range(ROUNDS):
+            for _ in range(rounds):
                 event(shards)
                 before = [counter.count for counter in counters]
                 wait_until("all count on", lambda: all(run.done() or counter.count > count + 1

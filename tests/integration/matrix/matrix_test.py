@@ -13,12 +13,12 @@ from matrix.differences import unintended
 from matrix.sizes import all_sizes
 from matrix.values import Values
 from testing import paths
-from testing.plugin import CELLS
 from testing.resp import info
 from testing.server import Reference
 from testing.suites import by_depth
 
 SLICE_SEED = 1
+CELLS_PER_TIMEOUT = 100
 
 # Cluster clients know the nodes, so cluster mode has no spread layout.
 PARTS = [(condition, layout) for condition in CONDITIONS for layout in ("standalone", "follower", "spread")
@@ -83,7 +83,7 @@ def pytest_generate_tests(metafunc):
     if metafunc.function is not test_a_slice:
         return
     config = metafunc.config
-    timeout = pytest.mark.timeout(float(config.getini("timeout")) * max(1, config.option.cells / CELLS))
+    timeout = pytest.mark.timeout(float(config.getini("timeout")) * max(1, config.option.cells / CELLS_PER_TIMEOUT))
     # Each condition runs on one node, and each layout without a condition.
     metafunc.parametrize("condition, layout", [
         pytest.param(condition, layout,

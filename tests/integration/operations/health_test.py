@@ -717,6 +717,7 @@ def test_a_single_node_says_that_it_replays(systemd):
         assert client.pipeline([("AUTH", "new"), ("GET", "n")]) == ["OK", count]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sharded", [False, True], ids=["standalone", "shard"])
 def test_clients_overlap_the_end_of_a_replay(sharded):
     """Most components start after the replay, while clients are served. ThreadSanitizer checks what they share."""

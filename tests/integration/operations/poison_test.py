@@ -292,7 +292,7 @@ def test_subscribers_get_no_message_of_a_record_that_does_not_finish(start_node)
             node.kill()
 
 
-@pytest.mark.parametrize("remedy", ["return", "consent", "retry"])
+@pytest.mark.parametrize("remedy", slow_except("consent", ["return", "consent", "retry"]))
 def test_the_cluster_waits_for_a_member_that_is_down(start_cluster, remedy):
     cluster = start_cluster(POISON | LONE_WORKER, metrics=True)
     ok(cluster.leader().command("SET", "kept", 1))

@@ -129,7 +129,8 @@ def test_a_cluster_outlasts_all_procedures(start_cluster, secure, tmp_path, chan
     Operator([cluster], ["key"], tmp_path, chance).follow(OF_ONE if size == 1 else OF_THREE)
 
 
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
 def test_three_shards_outlast_all_procedures(start_shards, secure, tmp_path, chance, size):
     shards = start_shards(3, nodes=size, args=secure, tls=True)
     keys = [shards.key_on(index) for index in range(3)]

@@ -13,8 +13,9 @@ def prepare(machines, section):
         machines.servers[2].kill()
     if section == "Full disk":
         machines.ask(2, "FAULT.INJECT", "disk-full")
-        for _ in range(80):  # The log continues in its existing files.
-            machines.ask(1, "SET", "fills", "x" * 1_000_000)
+        # The log continues in its existing files.
+        wait_until("the log is full", lambda: machines.ask(1, "SET", "fills", "x" * 1_000_000)
+                   and "storage-failed" in machines.servers[2].conditions())
 
 
 def test_the_runbook_shows_what_its_commands_print(tmp_path):

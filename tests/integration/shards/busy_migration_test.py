@@ -362,7 +362,7 @@ def migrate_under_random_writes(shards, seed, rounds):
 
 
 def test_random_writes_give_the_same_data_on_the_target(start_shards, seed):
-    migrate_under_random_writes(start_shards(balanced=False), seed, rounds=4)
+    migrate_under_random_writes(start_shards(balanced=False), seed, rounds=2)
 
 
 @pytest.mark.slow

@@ -19,6 +19,7 @@ from testing.keys import KEY_FILE
 from testing.ports import free_port
 from testing.resp import Client, ok
 from testing.shards import raft_address, start_uninitialized
+from testing.suites import slow_except
 from testing.wait import wait_until
 
 # Arguments for each subcommand that needs some. A new subcommand fails the walk until it is listed here.
@@ -63,7 +64,8 @@ def test_help_shows_one_subcommand_alone():
         assert text == succeeded(ctl("help", *words))
 
 
-def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, tmp_path):
+@pytest.mark.parametrize("places", slow_except(1, [1, 3]))
+def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, tmp_path, chance, places):
     node = start_node({"fault.enabled": "yes"})
     ok(node.command("SET", "key", "value"))
     flags = ["--json", "--node", f"127.0.0.1:{node.port}", "--timeout", "5"]
@@ -74,8 +76,8 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
         if name == "restore":  # The server gets the last words, and replaces kiwi-ctl.
             assert result_of(ctl(*words, *flags, *arguments))["event"] == "starting"
             continue
-        for line in ([*flags, *words, *arguments], [words[0], *flags, *words[1:], *arguments],
-                     [*words, *arguments, *flags]):
+        lines = [[*flags, *words, *arguments], [words[0], *flags, *words[1:], *arguments], [*words, *arguments, *flags]]
+        for line in chance.sample(lines, places):
             done = ctl(*line)
             result = result_of(done)
             assert (result["ok"], result["exit_code"]) == (done.returncode == 0, done.returncode), done
@@ -89,7 +91,7 @@ def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, t
     assert results["recover"]["recovered"] == [] and results["create"]["created"] is False
 
 
-@pytest.mark.parametrize("tls", [True, False])
+@pytest.mark.parametrize("tls", slow_except(True, [True, False]))
 def test_every_subcommand_recognises_a_wrong_choice_of_tls(start_node, tmp_path, tls):
     """A subcommand that retried instead would outlast the limit of ctl()."""
     at = f"127.0.0.1:{start_node(tls=tls).port}"

@@ -25,7 +25,7 @@ COMMITTED = "clients can move to Kiwi"
 @pytest.fixture
 def master(start_reference):
     server = start_reference(NO_DELAY)
-    ok(server.command("SET", "k", 1, "EX", 600))
+    ok(server.command("SET", "k", 1))  # A jump of the wall clock would make an expiry time differ.
     return server
 
 
