@@ -61,17 +61,17 @@ uint64_t Uploads::Append(const Piece& piece, int64_t now_ms) {
   }
   if (found == stripe.end()) {
     found = stripe.emplace(piece.id, Upload{.blob = NewBlob(home, size), .size = size}).first;
+    CountBytes(home, static_cast<int64_t>(size));
     ++count_;
   }
   AppendTo(found->second.blob, piece.bytes);
   found->second.touched_ms = now_ms;
-  CountBytes(home, static_cast<int64_t>(piece.bytes.size()));
   return held + piece.bytes.size();
 }
 
 Blob* Uploads::TakeOut(Stripe& stripe, Stripe::iterator upload) {
   Blob* const blob = upload->second.blob;
-  CountBytes(HomeOf(upload->first), -static_cast<int64_t>(blob->size()));
+  CountBytes(HomeOf(upload->first), -static_cast<int64_t>(upload->second.size));
   stripe.erase(upload);
   --count_;
   return blob;
@@ -161,7 +161,7 @@ bool Uploads::Load(ValueSource& in) {
   stripe.emplace(id, Upload{.blob = static_cast<Blob*>(blob.release()),
                             .size = size,
                             .touched_ms = static_cast<int64_t>(touched_ms)});
-  CountBytes(home, static_cast<int64_t>(held));
+  CountBytes(home, static_cast<int64_t>(size));
   ++count_;
   return true;
 }

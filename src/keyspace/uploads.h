@@ -1,6 +1,7 @@
 // An upload is a large argument that is sent through the log in pieces, ahead of the command that
 // uses it, so that no log entry is large. Uploads are replicated state, and are included in
-// checkpoints and snapshots.
+// checkpoints and snapshots. An upload counts as memory with its full size from its first piece on,
+// so that no node gives the room for its other pieces to another write.
 //
 // An upload's id is mapped to a stripe as if it were a key. All functions require that stripe's
 // lock, in exclusive mode for changes. Only the applier makes changes.

@@ -470,12 +470,9 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   return nullptr;
 }
 
-bool Applier::ReserveMemory(uint64_t bytes) {
-  // With eviction on, reserve without a limit: the follower that forwarded the write has already
-  // evicted keys for it, but this node may not have applied those evictions yet.
-  const uint64_t limit = path_->memory.evictor().enabled() ? 0 : path_->memory.limit_bytes();
-  return path_->memory.budget().Take(limit, bytes);
-}
+bool Applier::ReserveMemory(uint64_t bytes) { return path_->memory.ReserveForwarded(bytes); }
+
+bool Applier::FreesMemory() const { return path_->memory.evictor().enabled(); }
 
 void Applier::ReleaseMemory(uint64_t bytes) { path_->memory.budget().Return(bytes); }
 

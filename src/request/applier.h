@@ -103,6 +103,7 @@ class Applier final : public raft::StateMachine {
   Status CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const override;
   bool ReserveMemory(uint64_t bytes) override;
   void ReleaseMemory(uint64_t bytes) override;
+  bool FreesMemory() const override;
 
   // For tests: makes this node diverge, by writing an extra key while it applies one of the next
   // entries. Any thread may call this.

@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/thresholds.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/batch.h"
@@ -168,9 +169,22 @@ bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
   if (limit_bytes == 0 || !mu_.TryLock()) return false;
   const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
   const uint64_t owed = missing - std::min(missing, expired_bytes);
-  const uint64_t freed = Evict(0, owed, on_reply).bytes;
+  const uint64_t changes = keyspace_->changes();
+  const Outcome outcome = Evict(0, owed, on_reply);
   mu_.Unlock();
-  return freed < owed;
+  // A net loop skips busy stripes, so it may have missed evictable keys.
+  if (ThreadMayBlock() == MayBlock::kYes && IsHopeless(outcome, 0, changes))
+    node_->proposer().RefuseHeld();
+  return outcome.bytes < owed;
+}
+
+// The memory may be reserved by writes or uploads in flight, whose keys become evictable once they
+// are applied. Some of those writes may even have been applied since the eviction began.
+bool Evictor::IsHopeless(const Outcome& outcome, uint64_t bytes, uint64_t changes) const {
+  const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+  return outcome.exhausted && outcome.bytes == 0 && !budget_->FitsAlone(maxmemory, bytes) &&
+         !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
+         keyspace_->changes() == changes;
 }
 
 Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
@@ -496,16 +510,30 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
-// Returns true if a write may run after evicting keys for itself, even though memory use still
-// exceeds maxmemory. This is allowed only while memory use is falling, because evictions can fail
-// and a write can add more than it evicted. To enforce that, memory use must stay below a ceiling.
-// The ceiling starts just above the usage at the time maxmemory was set, and never rises.
-bool MemoryLimiter::IsBelowCeiling() {
+// Returns the memory use up to which a write may run after evicting keys for itself, even though
+// that exceeds maxmemory. This is allowed only while memory use is falling, because evictions can
+// fail and a write can add more than it evicted. To enforce that, memory use must stay below a
+// ceiling. The ceiling starts just above the usage at the time maxmemory was set, and never rises.
+uint64_t MemoryLimiter::UpdateCeiling() {
   const uint64_t limit = limit_bytes();
   const uint64_t used = keyspace_->charged_bytes();
   const uint64_t ceiling = std::max(used, limit) + limit / 32;
   if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
-  return used <= ceiling_bytes_;
+  return ceiling_bytes_;
+}
+
+bool MemoryLimiter::ReserveForwarded(uint64_t bytes) {
+  if (budget_.Take(limit_bytes(), bytes)) return true;
+  if (!evictor_.enabled()) return false;
+  // The follower has evicted keys for the write, but this node may not have applied that yet. The
+  // write's own bytes do not count, or small writes would starve a large one. Followers of version
+  // 0.11 reserve for each piece of an upload, so their uploads would wait for each other.
+  if (node_->feature_level() < keyspace::kLevelOfVersion12 ||
+      budget_.Missing(UpdateCeiling(), 0) == 0) {
+    return budget_.Take(/*limit=*/0, bytes);
+  }
+  near_limit_();
+  return false;
 }
 
 // The slow path of Reserve, for a request that does not fit right now. The result has the same
@@ -519,15 +547,10 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
 
   const uint64_t changes = keyspace_->changes();
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
-  const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
+  const bool paid =
+      keyspace_->charged_bytes() <= UpdateCeiling() && evicted.bytes != 0 && !evicted.exhausted;
   if (TryReserve(batch, growth, paid)) return std::nullopt;
-  // Refuse the write only if waiting cannot help. The memory may be reserved by other writes or
-  // uploads in flight, whose keys become evictable once they are applied. Some of those writes may
-  // even have been applied since EvictFor was called.
-  request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
-                          !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
-                          !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
-                          keyspace_->changes() == changes;
+  request.out_of_memory = evictor_.IsHopeless(evicted, RequiredBytes(growth), changes);
   if (request.out_of_memory) {
     ++refused_without_victim_;
     return std::nullopt;

@@ -6,6 +6,9 @@
 // far too high. Such a write may overshoot the limit, and eviction catches up afterwards. Once the
 // possible overshoot of all writes in flight reaches the size of maxmemory itself, further writes
 // that could overshoot must wait.
+//
+// Each node sees only its own reservations, so the leader checks forwarded writes again. With
+// eviction, it holds them back while it is too full, and refuses them once nothing can be evicted.
 #pragma once
 
 #include <algorithm>
@@ -116,6 +119,9 @@ class Evictor {
   // evicted. Does not block on a net loop, and does nothing while another thread evicts. Call
   // Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
+  // Returns true if waiting cannot make room for `bytes` after an eviction with this `outcome`.
+  // `changes` is Keyspace::changes() from before that eviction.
+  bool IsHopeless(const Outcome& outcome, uint64_t bytes, uint64_t changes) const;
 
  private:
   // A sampled key. Those with higher scores are evicted first.
@@ -175,6 +181,9 @@ class MemoryLimiter {
   // the request must run again later, for example after an eviction. Otherwise
   // `request.out_of_memory` says whether the reservation has failed.
   std::optional<Step> Reserve(Batch& batch, Request& request);
+  // Reserves memory on the leader for a follower's write; return it to budget(). Returns false if
+  // it does not fit now, and then starts to evict if the policy allows that. Does not block.
+  bool ReserveForwarded(uint64_t bytes);
   // Reserves the memory that a script is expected to add beyond its arguments. `bytes` may be
   // kUnknownGrowth. If the reservation fails, the script still runs, but later writes in the same
   // pipeline wait until it has been applied.
@@ -212,7 +221,7 @@ class MemoryLimiter {
   // Reserves memory for `growth`, or returns false if it does not fit. Set `paid` if keys were just
   // evicted for this write, to skip the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
-  bool IsBelowCeiling();
+  uint64_t UpdateCeiling();
   std::optional<Step> WaitOrRefuse(Batch& batch, Request& request, bool waits);
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
 
@@ -223,7 +232,7 @@ class MemoryLimiter {
   MemoryBudget budget_;
   Evictor evictor_;
   std::atomic<uint64_t> overshoot_bytes_{0};
-  // See IsBelowCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.
+  // See UpdateCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.
   std::atomic<uint64_t> ceiling_bytes_{0};
   std::atomic<uint64_t> refused_without_victim_{0};
   std::atomic<uint64_t> ceiling_limit_{0};

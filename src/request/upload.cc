@@ -217,7 +217,8 @@ bool Upload::TakeNext(Piece* piece) {
   }
   const uint64_t size = args_.arguments[argument_].bytes.size();
   const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
-  const uint64_t growth = std::min(end - next_, batch_.pass.reservation.growth);
+  uint64_t growth = next_ == 0 ? batch_.pass.reservation.growth : 0;
+  if (!args_.reserves_once) growth = std::min(growth, size);
   batch_.pass.reservation.growth -= growth;
   *piece = {
       .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
@@ -253,13 +254,13 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   }
   const uint64_t held = result->count;
   if (held > held_) {
-    ReleaseMemory(held - held_);
+    if (held_ == 0) ReleaseMemory(args_.arguments[piece.argument].bytes.size());
     held_ = held;
     GiveBackInput();
   }
   if (held >= piece.end) return;
-  // This piece was not appended, because an earlier piece was lost. Retry, unless the pieces that
-  // were already stored have been lost too.
+  // This piece was not appended, because an earlier piece was lost or waits for memory. Retry,
+  // unless the pieces that were already stored have been lost too.
   if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
 }
 
@@ -268,8 +269,8 @@ bool Upload::Repeat() {
   return repeats_ = true;
 }
 
-// Releases the memory reservation for bytes that have been uploaded, because they now count toward
-// the keyspace's memory usage.
+// Releases the memory reservation for an argument whose upload has begun, because it now counts
+// toward the keyspace's memory usage.
 void Upload::ReleaseMemory(uint64_t bytes) {
   Pass::Reservation& reservation = batch_.pass.reservation;
   bytes = std::min(bytes, reservation.taken);

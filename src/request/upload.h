@@ -59,6 +59,9 @@ struct LargeArgs {
   // If false, most memory pages of each argument are freed as they are uploaded, and read as zeros
   // from then on.
   bool keeps_input = false;
+  // If true, the first piece asks the leader for all of the command's memory. A leader that evicts
+  // lets writes wait for memory, and begun uploads must not wait for each other.
+  bool reserves_once = false;
 };
 
 // Sends the large arguments of one request through the log. It uses the parked batch's input and

@@ -340,6 +340,10 @@ Proposal* Proposer::TakeForwarded(uint64_t run_id, uint64_t sequence) {
 
 void Proposer::OnApplied(Term term) {
   if (throttled_.exchange(false)) parts_.writer->Wake();
+  if (any_held_.load(std::memory_order_relaxed)) [[unlikely]] {
+    MutexLock lock(mu_);
+    RetryHeld(/*may_hold=*/true);
+  }
   if (std::exchange(applied_term_, term) == term) return;
   MutexLock lock(mu_);
   ProposalTracker::Outcomes outcomes;
@@ -403,13 +407,33 @@ void Proposer::OnForward(NodeId from, std::string message) {
       KIWI_LOG(kWarn, "refused an invalid forwarded write from={} error=\"{}\"", from,
                proposal->validity().message());
       proposal->Failed(ProposalError::kRefused);
-    } else if (!proposal->ReserveMemory(parts_.machine)) {
-      proposal->Failed(ProposalError::kOutOfMemory);
     } else {
-      Propose(proposal);
+      AdmitRemote(proposal, /*may_hold=*/true);
     }
   }
   if (bulk) parts_.writer->Wake();
+}
+
+void Proposer::AdmitRemote(RemoteProposal* proposal, bool may_hold) {
+  if (refusal_.load() || proposal->ReserveMemory(parts_.machine)) return Propose(proposal);
+  if (!may_hold || !parts_.machine->FreesMemory())
+    return proposal->Failed(ProposalError::kOutOfMemory);
+  held_.push_back(proposal);
+  any_held_ = true;
+}
+
+void Proposer::RetryHeld(bool may_hold) {
+  if (!any_held_.exchange(false)) return;
+  for (RemoteProposal* const proposal : std::exchange(held_, {})) {
+    tracker_.leads() ? AdmitRemote(proposal, may_hold)
+                     : proposal->Failed(ProposalError::kNotLeader);
+  }
+  parts_.writer->Wake();
+}
+
+void Proposer::RefuseHeld() {
+  MutexLock lock(mu_);
+  RetryHeld(/*may_hold=*/false);
 }
 
 void Proposer::OnForwardAnswer(std::string_view answer) {
@@ -458,6 +482,7 @@ void Proposer::Tick(bool catching_up) {
   if (leaderless_since_ns_ && now_ns - *leaderless_since_ns_ > options_.leader_wait_ns()) {
     FailQueued(ProposalError::kNotLeader);
   }
+  RetryHeld(/*may_hold=*/true);
   resend_due_ = tracker_.must_resend();
   if (blocked_.load() || resend_due_.load()) Unblock();
 }
@@ -487,6 +512,7 @@ void Proposer::FailQueued(ProposalError error) {
   std::vector<Proposal*> queued;
   queue_.TakeAll(&queued);
   FailAll(queued, error);
+  for (RemoteProposal* const proposal : std::exchange(held_, {})) proposal->Failed(error);
   leaderless_since_ns_.reset();
 }
 

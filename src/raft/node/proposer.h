@@ -162,6 +162,8 @@ class Proposer final : public ForwardedProposals {
   void FailPending(ProposalError error) KIWI_EXCLUDES(mu_);
   // Fails the proposals in uncommitted entries with kUnknown, because they may still take effect.
   void AbandonAppended() KIWI_EXCLUDES(mu_);
+  // Fails the followers' proposals that wait for memory with kOutOfMemory, unless they fit now.
+  void RefuseHeld() KIWI_EXCLUDES(mu_);
 
  private:
   // Proposals taken from the queue for one entry or message, and not yet tracked.
@@ -178,6 +180,8 @@ class Proposer final : public ForwardedProposals {
   void Append(Core& core, const Round& round, Draft draft) KIWI_REQUIRES(mu_);
   void Forward(const Round& round, LogIndex commit, Draft draft) KIWI_REQUIRES(mu_);
   void Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) KIWI_REQUIRES(mu_);
+  void AdmitRemote(RemoteProposal* proposal, bool may_hold) KIWI_REQUIRES(mu_);
+  void RetryHeld(bool may_hold) KIWI_REQUIRES(mu_);
   void WaitForLeader() KIWI_REQUIRES(mu_);
   void Requeue(const std::vector<Proposal*>& proposals);
   void Settle(const ProposalTracker::Outcomes& outcomes);
@@ -194,6 +198,7 @@ class Proposer final : public ForwardedProposals {
   std::atomic<bool> blocked_{false};    // Batching waits for the next tick, or for Unblock.
   std::atomic<bool> throttled_{false};  // Low-priority proposals wait for the applier to catch up.
   std::atomic<bool> resend_due_{false};
+  std::atomic<bool> any_held_{false};  // Lets the applier skip mu_ while held_ is empty.
   std::atomic<uint64_t> entries_proposed_{0};
   std::atomic<LogIndex> last_proposed_{0};
   Term applied_term_ = 0;  // Applier only.
@@ -201,6 +206,9 @@ class Proposer final : public ForwardedProposals {
   mutable Mutex mu_;
   ProposalTracker tracker_ KIWI_GUARDED_BY(mu_);
   PriorityThrottle throttle_ KIWI_GUARDED_BY(mu_);
+  // The followers' proposals that wait for memory, oldest first. Their senders' forwarding windows
+  // bound them.
+  std::vector<RemoteProposal*> held_ KIWI_GUARDED_BY(mu_);
   uint64_t completed_ KIWI_GUARDED_BY(mu_) = 0;
   Random random_ KIWI_GUARDED_BY(mu_);
   // After a refusal with kBehind, nothing is forwarded until the commit index exceeds this.

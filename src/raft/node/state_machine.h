@@ -132,6 +132,9 @@ class StateMachine {
   // must not block.
   virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
   virtual void ReleaseMemory(uint64_t /*bytes*/) {}
+  // Returns true if a failed ReserveMemory starts to free memory, so that the proposal should wait.
+  // If that fails, the state machine calls Proposer::RefuseHeld. Thread-safe; must not block.
+  virtual bool FreesMemory() const { return false; }
 
   // Freezes the state at meta.index, between two entries. This is quick, but may wait for readers.
   // Returns false, and does nothing, if it would block and `may_block` forbids that. RunCheckpoint
