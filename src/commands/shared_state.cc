@@ -323,6 +323,8 @@ void ChangeSettings(Context& ctx) {
   }
   if (ctx.keyspace.slots().sharded() && !wanted.evictable_databases().all())
     return ctx.reply.Error("ERR " + std::string(kShardsEvictEverywhere));
+  if (const std::string error = keyspace::EvictDatabasesError(wanted); !error.empty())
+    return ctx.reply.Error("ERR " + error);
   const Status changed = ctx.keyspace.ChangeSettings(wanted);
   if (!changed.ok()) return ctx.reply.Error("ERR " + std::string(changed.message()));
   WarnOfUnprotectedKeys(ctx.keyspace, evictable);

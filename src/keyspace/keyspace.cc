@@ -328,7 +328,16 @@ uint64_t Keyspace::memory_bytes() const {
 }
 
 uint64_t Keyspace::charged_bytes() const { return memory_bytes() + impl_->index_bytes; }
+uint64_t Keyspace::index_bytes() const { return impl_->index_bytes; }
 void Keyspace::set_index_bytes(uint64_t bytes) { impl_->index_bytes = bytes; }
+
+void Keyspace::VisitBytes(int stripe, FunctionRef<void(int db, uint64_t bytes)> visit) const {
+  const int count = databases();
+  for (int db = 0; db < count; ++db) {
+    const DbStripe* const keys = impl_->FindStripe(db, stripe);
+    if (keys != nullptr && keys->count() != 0) visit(db, static_cast<uint64_t>(keys->bytes()));
+  }
+}
 
 FirstReads& Keyspace::first_reads() { return impl_->first_reads; }
 

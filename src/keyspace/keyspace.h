@@ -269,7 +269,10 @@ class Keyspace {
   uint64_t memory_bytes() const;
   // Returns the memory that counts for maxmemory, which includes the search indexes. Thread-safe.
   uint64_t charged_bytes() const;
+  uint64_t index_bytes() const;
   void set_index_bytes(uint64_t bytes);
+  // Visits the memory of each database that has keys in the stripe. The caller holds the stripe.
+  void VisitBytes(int stripe, FunctionRef<void(int db, uint64_t bytes)> visit) const;
   FirstReads& first_reads();
   // Returns the number of key changes since the process started. A command counts each of its keys
   // once. Thread-safe.

@@ -1,6 +1,7 @@
 #include "keyspace/settings.h"
 
 #include <algorithm>
+#include <bit>
 
 #include "keyspace/feature_level.h"
 
@@ -82,6 +83,11 @@ constexpr Setting kAll[] = {
          "Databases from which maxmemory-policy evicts, such as 1,2. The others never lose a key "
          "to eviction. Cluster mode accepts only all. Equal on all nodes."),
      kLevelOfVersion12},
+    {&KeyspaceOptions::maxmemory_protected_percent,
+     Int("storage.maxmemory-protected-percent", {}, kFromField, 1, 100, kRedis | kMutable,
+         "Share of maxmemory for all databases that maxmemory-evict-databases leaves out. Above "
+         "it, commands that need more memory are refused in these databases. Equal on all nodes."),
+     kLevelOfVersion12},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
          "Number of keys sampled for each eviction. Higher values are more accurate but use more "
@@ -130,6 +136,14 @@ config::Rows SettingRows(KeyspaceOptions& options) {
   for (const Setting& setting : kSettings)
     all.emplace_back(setting.row).field = &(options.*setting.value);
   return all;
+}
+
+std::string EvictDatabasesError(const KeyspaceOptions& options) {
+  const int highest =
+      63 - std::countl_zero(static_cast<uint64_t>(options.maxmemory_evict_databases));
+  if (options.evictable_databases().all() || highest < options.databases) return {};
+  return "maxmemory-evict-databases names database " + std::to_string(highest) +
+         ", which does not exist with databases " + std::to_string(options.databases);
 }
 
 uint64_t RequiredFeatureLevel(const KeyspaceOptions& options) {

@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <limits>
 #include <span>
+#include <string>
 #include <string_view>
 
 #include "config/option.h"
@@ -94,6 +95,7 @@ struct KeyspaceOptions {
   int64_t maxmemory = 0;  // 0: no limit
   int64_t maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);
   int64_t maxmemory_evict_databases = 0;  // DatabaseSet::mask
+  int64_t maxmemory_protected_percent = 100;
   int64_t maxmemory_samples = 5;
   int64_t lfu_log_factor = 10;
   int64_t lfu_decay_time = 1;
@@ -147,6 +149,9 @@ extern const std::span<const Setting> kSettings;
 // Returns null for an unknown name.
 const Setting* FindSetting(std::string_view name);
 config::Rows SettingRows(KeyspaceOptions& options);
+
+// Returns the reason if maxmemory-evict-databases names a database that does not exist, or else "".
+std::string EvictDatabasesError(const KeyspaceOptions& options);
 
 // Returns the lowest feature level at which a cluster can have these settings; 0: any.
 uint64_t RequiredFeatureLevel(const KeyspaceOptions& options);

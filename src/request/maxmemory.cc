@@ -363,6 +363,8 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   if (verdict != Verdict::kAdmit) [[unlikely]]
     return WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait);
   if (limit_bytes() == 0) return std::nullopt;
+  if (databases_.OverQuota() && GrowsProtected(batch, request)) [[unlikely]]
+    return WaitOrRefuse(batch, request, /*waits=*/false);
   if (batch.pass.reservation.incomplete && batch.has_pending_writes()) return Step::kEndPass;
   Growth growth = Estimate(batch, request, /*read_keys=*/false);
   if (TryReserve(batch, growth)) return std::nullopt;
@@ -389,7 +391,14 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   return EvictOrWait(batch, request, growth);
 }
 
-// The path of Reserve under memory pressure.
+bool MemoryLimiter::GrowsProtected(const Batch& batch, const Request& request) const {
+  if (!request.is_exec()) return databases_.IsProtected(request.db);
+  return std::ranges::any_of(batch.session().multi.queue.commands(), [this](const auto& queued) {
+    return queued.may_add_memory() && databases_.IsProtected(queued.db);
+  });
+}
+
+// The path of Reserve under memory pressure, or above the quota.
 std::optional<Step> MemoryLimiter::WaitOrRefuse(Batch& batch, Request& request, bool waits) {
   runtime::Runtime& runtime = node_->runtime();
   request.out_of_memory = !waits || *runtime.stopping() || batch.session().closed();

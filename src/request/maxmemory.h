@@ -28,6 +28,7 @@
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/internal_write.h"
+#include "request/memory/database_usage.h"
 #include "request/memory/pressure.h"
 #include "request/stats.h"
 
@@ -175,6 +176,7 @@ class MemoryLimiter {
         pressure_(pressure),
         near_limit_(std::move(near_limit)),
         budget_(keyspace),
+        databases_(keyspace),
         evictor_(keyspace, node, &budget_, pressure, stats) {}
 
   // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
@@ -198,6 +200,7 @@ class MemoryLimiter {
     return static_cast<uint64_t>(keyspace_->Get(&keyspace::KeyspaceOptions::maxmemory));
   }
   MemoryBudget& budget() { return budget_; }
+  memory::DatabaseUsage& databases() { return databases_; }
   Evictor& evictor() { return evictor_; }
   // Returns how many writes were refused because no key was left to evict.
   uint64_t refused_without_victim() const { return refused_without_victim_.load(); }
@@ -214,6 +217,7 @@ class MemoryLimiter {
   Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
   Growth EstimateQueue(const QueuedCommands& queue, bool read_keys) const;
   uint64_t GrowthNow(const commands::Command& command, commands::Args args, int db_index) const;
+  bool GrowsProtected(const Batch& batch, const Request& request) const;
   bool NeverFits(const Growth& growth) const;
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
@@ -230,6 +234,7 @@ class MemoryLimiter {
   memory::Pressure* const pressure_;
   const std::function<void()> near_limit_;
   MemoryBudget budget_;
+  memory::DatabaseUsage databases_;
   Evictor evictor_;
   std::atomic<uint64_t> overshoot_bytes_{0};
   // See UpdateCeiling. The ceiling is valid only for the maxmemory in ceiling_limit_.

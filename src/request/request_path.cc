@@ -162,6 +162,7 @@ void RequestPath::AddStats(const net::LoopPool& loops, metrics::Report& out) {
               "Value of maxmemory; 0 if there is no limit. The label shows whether keys are "
               "evicted at the limit."},
              memory.limit_bytes());
+  memory.databases().AddStats(out);
 }
 
 }  // namespace kiwi::request

@@ -169,7 +169,14 @@ void ServerConditions::Check(health::ConditionList& out) {
   // The delay covers a process that has just been resumed in the middle of a loop's iteration.
   out.Check(kThreadsStalled, If(out.found().Find(health::kUnready) == nullptr, stalled),
             {.after_ms = 500});
-  out.Check(kMaxmemory, DescribeMemory());
+  if (const std::string quota = parts_.path.memory.databases().Describe(); !quota.empty()) {
+    out.Check(
+        kMaxmemory, quota,
+        {.remedy =
+             "consume or delete its keys, or raise maxmemory or maxmemory-protected-percent"});
+  } else {
+    out.Check(kMaxmemory, DescribeMemory());
+  }
   out.Check(kMemoryPressure, parts_.pressure.Describe());
   const bool pauses_all = parts_.dispatcher.pause_mode() == request::PauseMode::kAll;
   out.Check(

@@ -451,6 +451,10 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
     conflicts.push_back({"maxmemory-evict-databases", "cluster mode has only database 0", "all",
                          "cluster-enabled"});
   }
+  if (std::string error = keyspace::EvictDatabasesError(read(keyspace::SettingRows));
+      !error.empty())
+    conflicts.push_back(
+        {"maxmemory-evict-databases", std::move(error), "lower numbers", "databases"});
   std::ranges::move(FindTlsConflicts(values), std::back_inserter(conflicts));
   for (const std::optional<Conflict>& conflict : {
            raft::FindConflict(read(raft::TimeoutRows)),

@@ -14,6 +14,7 @@ SECTIONS_OF_REDIS = ["clients", "memory", "persistence", "stats", "replication",
 UNEXERCISED = {
     r"active_defrag_(running|hits)": "a fragmented heap",
     r"lazyfree_pending_objects": "a report in the moment of freeing",
+    r"used_memory_protected": "a protected database",
     r"loading": "a node that has not joined",
     r"follower_reads_(local|fallback)": "a follower",
     r"sync_partial_ok": "a replica that resumes",

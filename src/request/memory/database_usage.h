@@ -1,0 +1,54 @@
+// Measures the memory of each database, and compares the protected databases with their quota
+// (maxmemory-protected-percent).
+//
+// The figures are as old as the last call of Measure, so the quota is soft. They also differ
+// between nodes, so only admission may use them, and never the applier.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <map>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/metrics/report.h"
+#include "base/mutex.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi::memory {
+
+// Thread-safe.
+class DatabaseUsage {
+ public:
+  // `keyspace` must outlive this object.
+  explicit DatabaseUsage(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
+
+  // Updates the figures, but keeps those of busy stripes. The caller must hold no stripe.
+  void Measure() KIWI_EXCLUDES(mu_);
+  // Returns true if the protected databases exceed a quota that is less than maxmemory.
+  bool OverQuota() const {
+    const uint64_t bytes = protected_bytes_.load(std::memory_order_relaxed);
+    return bytes != 0 && ExceedsQuota(bytes);
+  }
+  bool IsProtected(int db) const;
+  // Returns the text of a condition if the protected databases are near their quota, or else "".
+  std::string Describe() const KIWI_EXCLUDES(mu_);
+  void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
+
+ private:
+  using StripeBytes = std::vector<std::pair<int, uint64_t>>;  // For each database that has keys.
+
+  uint64_t QuotaBytes() const;  // 0 without maxmemory.
+  bool ExceedsQuota(uint64_t bytes) const;
+
+  keyspace::Keyspace& keyspace_;
+  std::atomic<uint64_t> protected_bytes_{0};
+
+  mutable Mutex mu_;
+  std::array<StripeBytes, keyspace::kStripeCount> stripes_ KIWI_GUARDED_BY(mu_);
+  std::map<int, uint64_t> bytes_by_db_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::memory
