@@ -361,7 +361,7 @@ template <typename Chunk>
 void ChunkDirectory<Chunk>::Put(const Place& place, Chunk* chunk) {
   Slot& slot = SlotAt(place);
   const Slot now = {chunk, static_cast<uint32_t>(chunk->count()),
-                    static_cast<uint32_t>(chunk->memory_bytes()), chunk->bound()};
+                    static_cast<uint32_t>(FootprintOf(chunk->memory_bytes())), chunk->bound()};
   groups_[place.group].count += size_t{now.count} - slot.count;
   groups_[place.group].group->bytes += uint64_t{now.bytes} - slot.bytes;
   size_ += size_t{now.count} - slot.count;

@@ -31,7 +31,7 @@ bool RemovesWhole(const StreamTrim& trim, const StreamLeaf& leaf, uint64_t size)
 // --- entries ---
 
 size_t StreamEntries::BytesOf(const StreamLeaf& leaf) {
-  return AllocationSize(Cow<StreamLeaf>::kNodeBytes) + leaf.memory_bytes();
+  return AllocationSize(Cow<StreamLeaf>::kNodeBytes) + FootprintOf(leaf.memory_bytes());
 }
 
 uint64_t StreamEntries::Count(const StreamRange& range) const {

@@ -305,7 +305,7 @@ void ZsetTree::Append(ScoredNode* node) {
   last = NodeChunk::Fit(&Own(last), size_ % NodeChunk::kMax + 1);
   last->Insert(last->size, node);
   index_.Insert(node->Hash(hash_seed_), static_cast<uint32_t>(size_));
-  node_bytes_ += node->memory_bytes();
+  node_bytes_ += FootprintOf(node->memory_bytes());
   ++size_;
 }
 
@@ -334,7 +334,7 @@ void ZsetTree::Remove(std::string_view member) {
   ScoredNode* const gone = NodeAt(position);
   EraseInOrder(gone->item());
   index_.Erase(gone->Hash(hash_seed_), position);
-  node_bytes_ -= gone->memory_bytes();
+  node_bytes_ -= FootprintOf(gone->memory_bytes());
   if (position != last) {  // Move the last member into the gap.
     ScoredNode* const moved = NodeAt(last);
     index_.Move(moved->Hash(hash_seed_), static_cast<uint32_t>(last), position);

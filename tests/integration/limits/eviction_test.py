@@ -6,7 +6,7 @@ import pytest
 
 from testing import full_cache
 from testing.cluster import STEADY, wait_equal
-from testing.resp import RespError, info
+from testing.resp import RespError, info, ok
 from testing.suites import slow_except
 from testing.wait import wait_until
 
@@ -170,3 +170,17 @@ def test_a_queue_beside_a_full_cache_loses_no_job(start_cluster, size):
             assert clients[number % size].command("RPUSH", "jobs", job) == 1
             assert clients[number // 3 % size].command("EVAL", pop_and_reserve, 2, "jobs", "reserved", number) == job
     assert clients[0].command("ZRANGE", "reserved", 0, -1) == jobs
+
+
+@pytest.mark.parametrize("add", [("RPUSH",), ("SADD",), ("ZADD", 1), ("XADD", "*", "field")], ids=lambda add: add[0])
+def test_elements_of_16_kb_take_the_memory_that_is_counted(start_node, add):
+    client = start_node({"storage.backend": "memory"}).client()
+    before = info(client, "memory")
+    for i in range(2000):
+        ok(client.command(add[0], i % 20, *add[1:], b"%16000d" % i))
+
+    def counted():
+        after = info(client, "memory")
+        pages, data = (int(after[name]) - int(before[name]) for name in ("allocator_active", "used_memory_dataset"))
+        return pages < 1.15 * data
+    wait_until("the allocator holds little more than the data", counted)
