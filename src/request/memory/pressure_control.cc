@@ -23,8 +23,10 @@ PressureControl::PressureControl(Pressure* pressure, request::Engine* engine,
 }
 
 void PressureControl::Tick() {
-  // Users of a durable node count on keeping everything that fits into maxmemory.
-  const bool may_cut = !engine_.disk().persistent() && limiter_.evictor().enabled();
+  // Users of a durable node count on keeping everything that fits into maxmemory, unless the
+  // container is too small for that.
+  const bool oversized = limiter_.limit_bytes() > container_bytes_ / 4 * 3;
+  const bool may_cut = (!engine_.disk().persistent() || oversized) && limiter_.evictor().enabled();
   const Pressure::Report report =
       pressure_.Tick({.defragmenting = defragmenter_.percent() != 0,
                       .data_bytes = engine_.keyspace().charged_bytes(),

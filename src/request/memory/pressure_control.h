@@ -1,6 +1,7 @@
 // Connects memory::Pressure to the means of freeing memory, and to the other members.
 #pragma once
 
+#include "base/memory_usage.h"
 #include "clients/peers/peer_calls.h"
 #include "request/maxmemory.h"
 #include "request/memory/defragmenter.h"
@@ -21,6 +22,7 @@ class PressureControl {
   Pressure& pressure_;
   request::Engine& engine_;
   request::MemoryLimiter& limiter_;
+  const uint64_t container_bytes_ = LimitBytes();
   const Defragmenter& defragmenter_;
   peers::PeerCalls& peers_;
   Pressure::Report sent_;

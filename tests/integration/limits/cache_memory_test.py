@@ -257,3 +257,14 @@ def test_a_durable_node_without_maxmemory_refuses_writes(limit, chance):
             ok(client.command("FLUSHALL"))
             wait_until("writes succeed again", lambda: client.command("SET", "key", value) == "OK")
         assert not group.kills()
+
+
+def test_a_durable_node_evicts_if_maxmemory_fills_its_container(limit, chance):
+    options = {"raft.fsync": "no", "maxmemory": limit, "maxmemory-policy": "allkeys-lru"}
+    with memory_cgroups(1, limit) as (group,), contextlib.closing(Server(options)) as node:
+        node.launcher = group.launcher()
+        value = chance.randbytes(100_000)
+        with node.start().client() as client:
+            for key in range(limit * 3 // 2 // len(value)):
+                wait_until("the write succeeds", lambda: client.command("SET", key, value) == "OK")
+        assert not group.kills()
