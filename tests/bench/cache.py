@@ -11,12 +11,17 @@ misses    Replays the traces in TRACES=FOLDER once, as traces.py does. All trace
           on the leader.
 reports   The processor time of three nodes for a GET, above half of maxmemory, where they report reads to each other,
           and far below it. Nothing is evicted, so the reports have their shortest period.
+queue     A durable node holds a cache and protected jobs. It is compared with a node that protects nothing, and with
+          two Valkeys, of which only the queue's is durable. All caches get the same memory and allkeys-lru. Misses are
+          those of a Zipf distribution. Then SETs of 1 KB saturate the cache, while one client pushes and pops jobs.
 """
 import argparse
 import concurrent.futures
 import contextlib
 import pathlib
+import random
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -30,7 +35,7 @@ from run import PHASE_LIMIT_SECONDS, STOP_SIGNALS, Bench, Side, discard, exit_cl
 from testing import paths
 from testing.cluster import Cluster
 from testing.resp import info, ok
-from testing.server import Server
+from testing.server import Reference, Server
 from testing.wait import join_all, wait_until
 from workloads import GET, KB, PERSISTENCE, Phase, Workload, fill
 
@@ -49,6 +54,7 @@ REPLIES = 200  # An outage lasts until each client has got this many more replie
 SPREADS = {"three nodes, spread": (ALL, ALL), "three nodes, apart": (slice(1, 2), slice(0, 1))}
 EXTRA_MISSES_MAX = 0.003
 REPORT_COST_MAX = 1.03
+CACHE_BYTES, JOBS = 32 << 20, 8000
 REPORT_TURNS = 4  # In each round, the reports are on and off this many times.
 
 
@@ -197,7 +203,64 @@ def reports(args, folder):
                       report.cell(ratios, 1, 3), report.verdict(median(ratios) <= REPORT_COST_MAX))
 
 
-PARTS = {part.__name__: part for part in (outages, failover, misses, reports)}
+def start_cache_and_queue(args, stack, side):
+    """Returns a cache in database 1, and a client of the queue's database."""
+    lru, (kiwi, valkey) = {"maxmemory-policy": "allkeys-lru"}, PERSISTENCE["durable"]
+    if side == "two Valkeys":
+        servers = [stack.enter_context(Reference(options, binary=paths.peer("valkey"))) for options in (lru, valkey)]
+    else:
+        listed = {"maxmemory-evict-databases": 1 if side == "protected" else "all"}
+        servers = [stack.enter_context(Server(kiwi | lru | listed, binary=args.kiwi_binary))] * 2
+    cache, jobs = (stack.enter_context(server.client()) for server in servers)
+    if side != "unprotected":
+        jobs.pipeline([("SET", f"job:{i}", "j" * KB) for i in range(JOBS)])
+    ok(cache.command("SELECT", 1))
+    traces.limit_memory(cache, "Valkey" if side == "two Valkeys" else "Kiwi", CACHE_BYTES)
+    return traces.Cache(servers[0], [cache], [cache], CACHE_BYTES), jobs
+
+
+def saturate(cache, jobs, seconds):
+    """Returns the cache's SETs per second, and the median seconds for pushing and popping a job meanwhile."""
+    def sets():
+        return int(info(cache.server, "commandstats")["cmdstat_set"].split(",")[0].removeprefix("calls="))
+
+    options = f"-p {cache.server.port} --dbnum 1 -t set -d {KB} -r 100000000 -P 16 -n 2000000000 -q"
+    with subprocess.Popen([paths.reference("valkey-benchmark"), *options.split()], stdout=subprocess.DEVNULL) as load:
+        try:
+            before, times = sets(), [time.monotonic()]
+            while times[-1] < times[0] + seconds:
+                ok(jobs.pipeline([("LPUSH", "queue", "job"), ("RPOP", "queue")])[0])
+                times.append(time.monotonic())
+            if load.poll() is not None:
+                raise RuntimeError("the cache has refused a write")
+            return (sets() - before) / (time.monotonic() - times[0]), median(b - a for a, b in zip(times, times[1:]))
+        finally:
+            load.kill()
+
+
+def queue(args, _folder):
+    keys = range(1, int(CACHE_BYTES / args.share) // len(traces.VALUE))
+    accesses = random.Random(1).choices(keys, [1 / key for key in keys], k=args.accesses)
+    with contextlib.ExitStack() as stack:
+        sides = {side: start_cache_and_queue(args, stack, side) for side in ("protected", "unprotected", "two Valkeys")}
+        traces.replay(accesses, [cache for cache, _ in sides.values()], 30 * args.seconds)
+        turns = {side: [] for side in sides}
+        for side in [*sides, *reversed(sides)] * args.rounds:
+            turns[side].append(saturate(*sides[side], 2 * args.seconds))
+        lost = JOBS - sides["protected"][1].command("DBSIZE")
+    print_head("cache and queue", "misses", "SETs per second", "median job, ms")
+    for side, (cache, _) in sides.items():
+        rates, waits = zip(*turns[side])
+        print_row(side, f"{cache.miss_share:.2%}", report.cell(rates, 1, 0), report.cell(waits, 1e-3, 2))
+    extra_misses = sides["protected"][0].miss_share - sides["two Valkeys"][0].miss_share
+    share = median(ours[0] / plain[0] for ours, plain in zip(turns["protected"], turns["unprotected"]))
+    print_head("target", "figure", "verdict")
+    print_row("no job lost", lost, report.verdict(lost == 0))
+    print_row("at most 1 point more misses than Valkey", f"{extra_misses:+.2%}", report.verdict(extra_misses <= 0.01))
+    print_row("at least 95 % of the unprotected throughput", f"{share:.1%}", report.verdict(share >= 0.95))
+
+
+PARTS = {part.__name__: part for part in (outages, failover, misses, reports, queue)}
 
 
 def parse_arguments():
@@ -214,7 +277,7 @@ def parse_arguments():
     add("--accesses", type=int, default=100_000, help="misses: replay this many from the start of each trace")
     add("--share", type=float, default=0.1, help="misses: the memory suffices for this share of a trace's keys")
     add("--replay-seconds", type=float, default=300, help="misses: the least time that a trace takes")
-    add("--seconds", type=float, default=1.5, help="reports: the duration of each turn")
+    add("--seconds", type=float, default=1.5, help="reports: the duration of each turn; queue: half of it")
     parser.set_defaults(durable=False, tls=False)  # Trio needs these options.
     return parser.parse_args()
 

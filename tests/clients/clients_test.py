@@ -276,6 +276,26 @@ def test_bullmq_loses_no_job_beside_a_full_cache(start_cluster, node_modules, no
         script.finish()
 
 
+@pytest.mark.suite("clients")
+def test_bullmq_loses_nothing_in_a_protected_database(start_cluster, node_modules):
+    cluster = start_cluster(leader_changes.OPTIONS | {"maxmemory": "6mb", "maxmemory-policy": "allkeys-lru",
+                                                      "maxmemory-evict-databases": 1})
+    follower = cluster.followers()[0]
+    others = [node for node in cluster.servers if node is not follower]
+    with Script(Program("cache_and_queue.js", "ioredis", "plain"), node_modules, [follower.port]) as script:
+        for how in ("kill", "sigterm", "kill"):
+            for _ in range(10):  # Each time, the program writes 2 MB to the cache.
+                script.work()
+            while (leader := cluster.leader()) is follower:
+                leader_changes.depose(follower, others, "transfer")
+            leader_changes.depose(leader, [node for node in cluster.servers if node is not leader], how)
+            script.work()
+            leader_changes.bring_back(leader, how)
+            cluster.wait_serving()
+        assert not script.finish()
+    assert 0 < follower.command("DBSIZE", db=1) < 100
+
+
 class ClusterCli:
     """Counts with one `redis-cli -c`, and has the methods of a Script."""
 

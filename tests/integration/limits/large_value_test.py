@@ -161,8 +161,9 @@ def test_a_follower_catches_up_on_a_large_value(start_cluster):
 
 
 def half_way(server, before):
-    """Waits until the server has stored a large part of an upload."""
-    wait_until("an upload is under way", lambda: used(server) > before + SIZE // 4, PATIENCE, 0.01)
+    """Waits until the server has stored a large part of an upload. An entry holds at most a megabyte of it."""
+    wait_until("an upload is under way", lambda: server.status().get("applied_index", 0) > before + SIZE // MB // 2,
+               PATIENCE, 0.01)
 
 
 def check_outcome(cluster, reply, old, chunk):
@@ -199,7 +200,7 @@ def test_a_large_value_stays_atomic_through_kills(start_cluster):
             assert client.command("SET", "big", victim) == "OK"
         watched = other if killed is not other else leader
         wait_until("the last value is gone", lambda: used(watched) < SIZE // 8, PATIENCE, 0.1)
-        before = used(watched)
+        before = watched.status()["applied_index"]
         chunk = value_of(victim)
         with through.client(PATIENCE) as client:
             send_value(client, b"big", chunk)

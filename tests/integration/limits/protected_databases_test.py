@@ -1,15 +1,20 @@
 """maxmemory-evict-databases protects a queue beside a cache. Version 0.11 lacks it, so it waits for a feature level."""
+import re
+
 import pytest
 
-from testing.cluster import STEADY, wait_equal
+from testing import exposition, paths
+from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.ctl import ctl, succeeded
-from testing.resp import error_of, info, ok, pairs
-from testing.server import Server
+from testing.ports import free_port
+from testing.resp import encode, error_of, info, ok, pairs
+from testing.server import FAULTS, ConfiguredServer, Server
 from testing.suites import slow_except
 from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 from testing.wait import wait_until
 
 LIST = "maxmemory-evict-databases"
+QUOTA = "maxmemory-protected-percent"
 PROTECTING = {"maxmemory": "4mb", "maxmemory-policy": "allkeys-lru", LIST: "1"}
 PINNED = {HOLD: BASE_LEVEL}
 JOBS = 500
@@ -52,10 +57,107 @@ def test_an_overflowing_cache_evicts_no_protected_key(start_cluster, size, polic
     wait_equal(cluster.servers)
 
 
+def memory(node, field):
+    return int(info(node, "memory").get(field, 0))
+
+
+def burst(cluster, db, count, size):
+    """Completes `count` SETs at the same time, through all nodes. Returns the first words of their replies."""
+    clients = [cluster.servers[i % 3].client() for i in range(count)]
+    for i, client in enumerate(clients):
+        ok(client.command("SELECT", db))
+        client.send(encode("SET", f"burst:{i}", b"x" * size)[:-1])
+    leader = cluster.leader()
+    ok(leader.command("FAULT.INJECT", "delay", 50, "from", leader.id))
+    for client in clients:
+        client.send(b"\n")
+    return {client.read().split()[0] for client in clients}
+
+
+each_burst = pytest.mark.parametrize("limit, size", [
+    pytest.param(4 << 20, 250_000, id="plain"),
+    pytest.param(24 << 20, 2_200_000, id="uploads", marks=pytest.mark.suite("limits"))])
+
+
+@each_burst
+def test_a_burst_through_all_nodes_keeps_to_maxmemory(start_cluster, limit, size):
+    cluster = start_cluster(STEADY | FAULTS | PROTECTING | {"maxmemory": limit})
+    assert burst(cluster, 0, 3 * limit // size, size) == {"OK", "OOM"}
+    assert 0.7 * limit < len(cluster.leader().command("KEYS", "burst:*")) * size < 1.15 * limit
+
+
+@each_burst
+def test_a_burst_into_a_full_cache_is_never_refused(start_cluster, limit, size):
+    cluster = start_cluster(STEADY | FAULTS | PROTECTING | {"maxmemory": limit})
+    for key in range(limit // size + 1):
+        ok(cluster.leader().command("SETRANGE", key, size, "x", db=1))
+    assert burst(cluster, 1, 3 * limit // size, size) == {"OK"}
+
+
+def test_a_few_cache_keys_are_found_among_many_jobs(start_node):
+    node = start_node(PROTECTING | {"maxmemory": 0})
+    ok(node.command("EVAL", "for i = 1, 50000 do redis.call('SET', 'job:' .. i, '') end", 0))
+    for key in range(10):
+        ok(node.command("SETRANGE", key, 200_000, "x", db=1))
+    ok(node.command("CONFIG", "SET", "maxmemory", memory(node, "used_memory_dataset")))
+    store(node, 0, 800)
+    assert node.command("DBSIZE") == 50_800 and node.command("DBSIZE", db=1) < 5
+
+
+def test_the_quota_refuses_only_the_growth_of_protected_databases(start_node):
+    node = start_node(PROTECTING | {QUOTA: 25, "metrics.port": free_port()})
+    store(node, 0, 10)
+    client, job = node.client(), "j" * 2000
+    ok(client.command("SELECT", 2))
+    ok(client.command("RPUSH", "jobs", *[job] * 700))
+    wait_until("the condition names the database", lambda: "database 2 " in node.conditions().get("maxmemory", ""))
+    families = exposition.scrape(node.metrics_port)
+    assert exposition.value(families, "kiwi_database_bytes", db="2") == memory(node, "used_memory_db_2") > 1_400_000
+    assert memory(node, "used_memory_protected") > memory(node, "maxmemory_protected") > 1_000_000
+
+    push, script = ("RPUSH", "jobs", job), ("EVAL", "return redis.call(unpack(ARGV))", 0)
+    for command in push, script + push:
+        assert "OOM" in error_of(client.command(*command)) and "OOM" in error_of(node.command(*command))
+        ok(node.command(*command, db=1))
+    ok(client.pipeline([("MULTI",), ("LPOP", "jobs"), ("SELECT", 1), push, ("EXEC",)])[-1])
+    assert "OOM" in error_of(client.pipeline([("MULTI",), ("SELECT", 2), push, ("EXEC",)])[-1])
+
+    for pop in ("BLPOP", "jobs", 0), (*script, "LPOP", "jobs"), ("LPOP", "jobs", 700):
+        assert ok(node.command(*pop, db=2))
+    wait_until("the condition ends", lambda: "maxmemory" not in node.conditions())
+    ok(node.command(*push, db=2))
+
+
+def test_nodes_agree_at_the_quota_after_a_restart(start_cluster):
+    cluster = start_cluster(STEADY | PROTECTING | {QUOTA: 5})
+    follower = cluster.followers()[0]
+    push = "redis.call('SELECT', 0) return redis.call('RPUSH', 'jobs', string.rep('j', 50000))"
+    wait_until("the quota is reached", lambda: "OOM" in str(follower.command("EVAL", push, 0)))
+    length = ok(follower.command("EVAL", push, 0, db=1))  # An admitted write is applied, whatever the quota.
+    follower.kill()
+    wait_condition(follower.start(), "maxmemory")
+    wait_equal(cluster.servers)
+    assert cluster.leader().command("LLEN", "jobs") == length
+
+
+def test_the_recipe_of_the_guide():
+    section = (paths.ROOT / "docs" / "guides" / "cache.md").read_text().split("### Protect a database")[1]
+    configuration, transaction = re.findall(r"```\n(.*?)```", section, re.S)[:2]
+    node = ConfiguredServer(configuration.replace("4gb", "2mb")).start()
+    ok(node.command("SET", "page:7", "old", db=1))
+    assert node.client().pipeline([line.split() for line in transaction.splitlines()])[-1] == ["OK", 1, "OK", 1]
+    store(node, 1, 3000)
+    assert node.command("DBSIZE", db=1) < 1100 and node.command("RPOP", "jobs") == b"render:7"
+
+
 def test_the_list_is_checked_and_survives_a_restart(node):
     for wrong in ("", "1,", ",1", "63", "-1", "1 2", "all,1"):
         assert "a list such as 1,2" in error_of(node.command("CONFIG", "SET", LIST, wrong))
+    assert "database 16, which does not exist" in error_of(node.command("CONFIG", "SET", LIST, "1,16"))
+    assert "database 16, which does not exist" in Server({LIST: 16}).refused_start()
+    ok(node.command("CONFIG", "SET", "databases", 63))
     ok(node.command("CONFIG", "SET", LIST, "62,1,1"))
+    assert "database 62, which does not exist" in error_of(node.command("CONFIG", "SET", "databases", 62))
     store(node, 0, 3)
     ok(node.command("RAFT.CHECKPOINT"))
     node.kill()
@@ -75,6 +177,7 @@ def test_config_set_waits_for_the_feature_level(start_cluster):
     with follower.client() as client:
         for reply in client.command(*change), client.pipeline([("MULTI",), change, ("EXEC",)])[-1][0]:
             assert f"needs feature level {LEVEL}" in error_of(reply)
+    assert f"needs feature level {LEVEL}" in error_of(follower.command("CONFIG", "SET", QUOTA, 50))
     assert policy_and_list(follower) == ("noeviction", "all")
 
 

@@ -116,6 +116,17 @@ class Evicting(Full):
         side.control(config("maxmemory", used - (128 << 10)))
 
 
+class Protected(Evicting):
+    """The command's database is protected, and the ballast is a full cache whose policy would evict any key."""
+
+    options = {"maxmemory-policy": "allkeys-random"}
+
+    def install(self, side):
+        super().install(side)
+        if side.is_kiwi:
+            side.write(config("maxmemory-evict-databases", BALLAST_DB))
+
+
 class ClusterMode(Condition):
     options = {"cluster-enabled": "yes"}
     needs_one_slot = True
@@ -142,4 +153,5 @@ CONDITIONS = {
     "few_replicas": Switched(config("min-replicas-to-write", 5), config("min-replicas-to-write", 0)),
     "cluster_mode": ClusterMode(),
     "expired": Expired(),
+    "protected": Protected(),
 }

@@ -7,7 +7,7 @@ import pytest
 
 from matrix import cells, compare, sides
 from matrix.commands import read_table
-from matrix.conditions import CONDITIONS
+from matrix.conditions import CONDITIONS, Evicting
 from matrix.data import DataReader
 from matrix.differences import unintended
 from matrix.sizes import all_sizes
@@ -72,7 +72,8 @@ def run_cells(condition, layout, seed, pattern, count):
             raise
         if mismatches:
             failures.append(report(cell, layout, scenario, mismatches, seed))
-    if condition == "evicting" and not pattern and info(matrix.kiwi.admin, "stats")["evicted_keys"] == "0":
+    evicts = isinstance(CONDITIONS[condition], Evicting)
+    if evicts and not pattern and info(matrix.kiwi.admin, "stats")["evicted_keys"] == "0":
         failures.append("the cache has evicted nothing")
     if failures:
         pytest.fail("\n".join([f"{len(failures)} of {len(chosen)} cells differ", *failures]), pytrace=False)

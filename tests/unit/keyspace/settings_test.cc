@@ -80,7 +80,7 @@ TEST(Settings, ACheckpointNamesANewerSettingOnlyOnceItIsChanged) {
   for (const Setting& setting : kSettings) {
     StoredMeta meta;
     of_version_11 += EncodeMeta(meta).find(setting.name) != std::string::npos;
-    ++(meta.options.*setting.value);
+    meta.options.*setting.value += meta.options.*setting.value < setting.max ? 1 : -1;
     EXPECT_EQ(RequiredFeatureLevel(meta.options), setting.feature_level) << setting.name;
     StoredMeta decoded;
     ASSERT_TRUE(DecodeMeta(EncodeMeta(meta), &decoded).ok());
