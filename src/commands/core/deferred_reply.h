@@ -19,6 +19,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "base/splices.h"
 #include "base/thread.h"
 #include "base/thresholds.h"
@@ -79,6 +80,8 @@ class DeferredReply {
   // The bytes that may still be copied under stripe locks, by all commands that share this object
   // (see CopyBudget).
   size_t& copies_left() { return copies_left_; }
+  // The memory that the parts keep until they have all run (see MayDefer).
+  memory::Reservation& kept() { return kept_; }
   // The number of elements that one read may visit under stripe locks (see IsLongRead).
   size_t steps_max() const { return steps_max_; }
   void set_steps_max(size_t steps) { steps_max_ = steps; }
@@ -107,6 +110,7 @@ class DeferredReply {
   size_t bytes_ = 0;
   size_t copies_left_;
   size_t steps_max_ = kMaxStepsAtOnce;
+  memory::Reservation kept_{memory::Use::kReads};
   std::vector<Part> parts_;  // In order of their offsets.
   size_t next_ = 0;          // Index of the next part to write.
   size_t writes_ = 0;        // Number of parts that are not shared.
@@ -118,6 +122,16 @@ class DeferredReply {
   std::string tail_;
   size_t tail_used_ = 0;
 };
+
+// Works like ctx.deferred->Accepts(), for a part that keeps copies of `kept_bytes` until it runs. A
+// transaction can pile up any number of such parts. Also returns false, after replying with OOM, if
+// a read cannot reserve that memory.
+[[nodiscard]] inline bool MayDefer(Context& ctx, size_t kept_bytes) {
+  if (!ctx.deferred->Accepts()) return false;
+  if (ctx.session == nullptr || ctx.deferred->kept().TryGrow(kept_bytes)) return true;
+  ctx.reply.Error(memory::kNoRoomError);
+  return false;
+}
 
 // --- replies with values that may be large ---
 

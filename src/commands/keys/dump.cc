@@ -13,6 +13,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
 #include "keyspace/json/printer.h"
 #include "keyspace/rdb/format/codes.h"
@@ -356,6 +357,12 @@ bool IsSlowToDump(const Object& object) {
   return RowOf(object.type()).cursor != nullptr && WalkElements(object).size > kMaxStepsAtOnce;
 }
 
+// The encoding exists twice for a moment. A document is also copied, and its text may take six
+// times its size.
+uint64_t BytesToDump(const Object& object) {
+  return object.memory_bytes() * (object.type() == keyspace::Type::kJson ? 1 + 2 * 6 : 2);
+}
+
 std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
   return TransferOf(object.type()).hold(db, object);
 }
@@ -427,14 +434,20 @@ void Dump(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
   if (object == nullptr) return ctx.reply.Null();
   const size_t bytes = object->memory_bytes();
+  const uint64_t peak_bytes = BytesToDump(*object);
   if (ctx.deferred == nullptr || !(IsLongRead(ctx, 1, bytes) || IsSlowToDump(*object))) {
+    WorkingMemory memory(ctx);
+    if (!memory.AddOrReply(peak_bytes, ctx.reply)) return;
     return ctx.reply.Bulk(rdb::SealPayload(rdb::EncodeValue(*object, ctx.db.access())));
   }
-  if (!ctx.deferred->Accepts()) return;
-  ctx.deferred->Add(ctx.reply, bytes, [encode = HoldForDump(ctx.db, *object)](ReplyWriter& reply) {
-    reply.Bulk(rdb::SealPayload(encode()));
-    return true;
-  });
+  if (!MayDefer(ctx, kNotWorthCursor)) return;
+  ctx.deferred->Add(ctx.reply, bytes,
+                    [encode = HoldForDump(ctx.db, *object), peak_bytes](ReplyWriter& reply) {
+                      WorkingMemory memory;
+                      if (memory.AddOrReply(peak_bytes, reply))
+                        reply.Bulk(rdb::SealPayload(encode()));
+                      return true;
+                    });
 }
 
 struct RestoreOptions {

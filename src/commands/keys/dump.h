@@ -15,6 +15,8 @@ namespace kiwi::commands {
 
 // Returns true if encoding the value would hold the stripe lock for too long.
 bool IsSlowToDump(const keyspace::Object& object);
+// Estimates the peak memory of encoding the value, including the result.
+uint64_t BytesToDump(const keyspace::Object& object);
 // Returns a function that encodes the value as it is now. The function needs no lock, and may be
 // called only once.
 std::function<std::string()> HoldForDump(const keyspace::Db& db, const keyspace::Object& object);

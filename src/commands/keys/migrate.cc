@@ -16,6 +16,8 @@
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
+#include "commands/keys/dump.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/watch.h"
@@ -91,13 +93,18 @@ struct DumpedKey {
   std::string payload;  // Empty if the key is missing.
 };
 
-std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& keys) {
+// The result is incomplete if `memory` is refused.
+std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& keys,
+                                WorkingMemory& memory) {
   std::vector<DumpedKey> dumped;
   keyspace::StripeSet stripes;
   for (const std::string& key : keys) stripes.AddKey(key);
   ctx.server->keyspace->Read(ctx.db.index(), stripes, [&](keyspace::Db& db) {
     for (const std::string& key : keys) {
       const keyspace::Object* const object = db.Find(key);
+      // Sending a payload copies it about as often as encoding it does.
+      const uint64_t value_bytes = object != nullptr ? BytesToDump(*object) : 0;
+      if (!memory.Add(2 * (sizeof(DumpedKey) + key.size() + value_bytes))) return;
       if (object == nullptr || object->ExpiredAt(db.display_ms())) {
         dumped.push_back({.key = key, .watch = {db, key}, .ttl_ms = {}, .payload = {}});
         continue;
@@ -172,7 +179,9 @@ void Migrate(Context& ctx) {
   if (!ParseMigration(ctx, &migration)) return;
   std::unique_ptr<client::Client> target;
   for (int tries = 0; tries < kTries; ++tries) {
-    std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
+    WorkingMemory memory(ctx);
+    std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys, memory);
+    if (!memory.Check(ctx.reply)) return;
     // Check the slot again, because it may have started moving to another shard since the command
     // was admitted.
     if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))

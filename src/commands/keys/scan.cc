@@ -13,6 +13,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "keyspace/key_cursor.h"
 
 namespace kiwi::commands {
@@ -165,6 +166,7 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
   size_t left = options.count;
   do {
     size_t visited = 0;
+    WorkingMemory memory;
     keys.Clear();
     keyspace.BetweenHolds();
     {
@@ -173,10 +175,12 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
       const keyspace::Db db(keyspace, db_index, access);
       const auto visit = [&](const Object& object) {
         ++visited;
-        if (IsOfType(options, object)) keys.Add(object.key());
+        if (IsOfType(options, object) && memory.Add(2 * object.key().size()))
+          keys.Add(object.key());
       };
       cursor = db.Scan(cursor, std::min(left, kMaxStepsAtOnce), visit, options.slot);
     }
+    if (memory.refused()) return scan.Fail(memory::kNoRoomError);
     left -= std::min(left, visited);
     keys.ForEach([&](std::string_view key) {
       if (options.match.Matches(key)) scan.Add(key);
@@ -220,6 +224,7 @@ bool WriteKeys(KeyCursor& cursor, const KeyPattern& pattern, ReplyWriter& reply)
 
 void Keys(Context& ctx) {
   const KeyPattern pattern(ctx.args[1], ctx.budget);
+  WorkingMemory memory(ctx);
   std::vector<std::string_view> keys;
   const bool few = ctx.db.size() <= kMaxStepsAtOnce;
   if (pattern.literal()) {
@@ -228,8 +233,10 @@ void Keys(Context& ctx) {
     SpendOnWalk(ctx, UINT64_MAX);
     ctx.db.ForEach([&](const Object& object) {
       if (ctx.deferred != nullptr ? pattern.slow() : pattern.too_complex()) return;
-      if (pattern.Matches(object.key())) keys.push_back(object.key());
+      if (pattern.Matches(object.key()) && memory.Add(2 * sizeof(keys[0])))
+        keys.push_back(object.key());
     });
+    if (!memory.Check(ctx.reply)) return;
     if (ctx.deferred == nullptr && pattern.too_complex())
       return ctx.reply.Error(kPatternTooComplex);
   }
@@ -238,7 +245,7 @@ void Keys(Context& ctx) {
     for (const std::string_view key : keys) ctx.reply.Bulk(key);
     return;
   }
-  if (!ctx.deferred->Accepts()) return;
+  if (!MayDefer(ctx, sizeof(KeyCursor) + ctx.args[1].size())) return;
   const auto cursor = std::make_shared<KeyCursor>(ctx.db);
   ctx.deferred->Add(ctx.reply, 0, [cursor, pattern](ReplyWriter& reply) {
     return WriteKeys(*cursor, pattern, reply);
@@ -262,7 +269,7 @@ void Randomkey(Context& ctx) {
   Random random(ctx.seed);
   const Object* object = ctx.db.DrawKey(random);
   if (object == nullptr && ctx.deferred != nullptr && ctx.db.size() > kMaxStepsAtOnce) {
-    if (!ctx.deferred->Accepts()) return;
+    if (!MayDefer(ctx, sizeof(KeyCursor))) return;
     const auto cursor = std::make_shared<KeyCursor>(ctx.db);
     return ctx.deferred->Add(
         ctx.reply, 0, [cursor](ReplyWriter& reply) { return WriteFirstKey(*cursor, reply); });
@@ -304,14 +311,17 @@ void SpendOnWalk(Context& ctx, uint64_t keys) {
 
 void ScanKeys(Context& ctx, const ScanOptions& options) {
   SpendOnWalk(ctx, options.count);
+  WorkingMemory memory(ctx);
   std::vector<std::string_view> keys;
   uint64_t next = 0;
   if (options.count <= kMaxStepsAtOnce || ctx.deferred == nullptr) {
     const auto visit = [&](const Object& object) {
       if ((options.match.slow() && ctx.deferred != nullptr) || !IsOfType(options, object)) return;
-      if (options.match.Matches(object.key())) keys.push_back(object.key());
+      if (options.match.Matches(object.key()) && memory.Add(2 * sizeof(keys[0])))
+        keys.push_back(object.key());
     };
     next = ctx.db.Scan(options.cursor, options.count, visit, options.slot);
+    if (!memory.Check(ctx.reply)) return;
     if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, keys);
   }
   if (!ctx.deferred->Accepts()) return;

@@ -16,6 +16,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/hash_value.h"
@@ -239,8 +240,11 @@ class Sorter {
   const ElementRange& source() const { return source_; }
 
   // Adds an element and computes its sort key. `db` and `meter` may be null unless BY reads other
-  // keys.
-  void Add(std::string_view element, const Db* db, PatternMeter* meter) {
+  // keys. The caller must check `memory` before Finish.
+  void Add(std::string_view element, const Db* db, PatternMeter* meter, WorkingMemory& memory) {
+    const size_t slots = items_.empty() ? source_.end - source_.begin : 0;
+    if (!memory.Add(slots * sizeof(Item) + Allocated(element.size()))) return;
+    items_.reserve(slots);
     Item& item = items_.emplace_back(Item{.element = std::string(element)});
     if (!sorts_) return;
     StringScratch scratch;
@@ -254,7 +258,7 @@ class Sorter {
     }
     if (!args_.alphabetic) {
       failed_ = !ParseDouble(*value, &item.number) || failed_;
-    } else if (args_.by) {
+    } else if (args_.by && memory.Add(Allocated(value->size()))) {
       item.text = *value;
     }
   }
@@ -367,9 +371,11 @@ void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
   ctx.deferred->Add(
       ctx.reply, object.memory_bytes(),
       [held = std::move(held), sorter = std::move(sorter)](ReplyWriter& reply) mutable {
-        held.for_each([&](const Element& each) { sorter.Add(each.text, nullptr, nullptr); });
+        WorkingMemory memory;
+        held.for_each(
+            [&](const Element& each) { sorter.Add(each.text, nullptr, nullptr, memory); });
         std::span<const Item> items;
-        if (sorter.Finish(reply, &items)) ReplyElements(reply, items);
+        if (memory.Check(reply) && sorter.Finish(reply, &items)) ReplyElements(reply, items);
         return true;
       });
 }
@@ -396,6 +402,7 @@ void Sort(Context& ctx) {
     return ctx.reply.Integer(0);
   }
   if (!HasElements(*object)) return ctx.reply.Error(kWrongType);
+  WorkingMemory memory(ctx);
   Sorter sorter(std::move(args), *object, ctx.script != nullptr);
   const ElementRange source = sorter.source();
   if (ctx.deferred != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
@@ -404,9 +411,9 @@ void Sort(Context& ctx) {
   }
   PatternMeter meter(BudgetWith(ctx, {}), source.end - source.begin);
   WalkElements(*object, source).for_each([&](const Element& element) {
-    sorter.Add(element.text, &ctx.db, &meter);
+    sorter.Add(element.text, &ctx.db, &meter, memory);
   });
-  FinishSort(ctx, sorter, target, meter);
+  if (memory.Check(ctx.reply)) FinishSort(ctx, sorter, target, meter);
   Spend(ctx.budget, {.work = meter.work()});
 }
 

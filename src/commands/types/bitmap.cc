@@ -18,6 +18,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
@@ -568,6 +569,8 @@ void Execute(Context& ctx, const BitfieldOperation& operation, const Object*& ob
 
 template <bool kMayWrite>
 void Bitfield(Context& ctx) {
+  WorkingMemory memory(ctx);
+  if (!memory.AddOrReply(ctx.args.size() * sizeof(BitfieldOperation), ctx.reply)) return;
   ArgParser parser(ctx.args, 2);
   const BitfieldCall call = ParseBitfield(parser, MaxStringBytes(ctx));
   parser.Require(kMayWrite || call.reads_only, "ERR BITFIELD_RO only supports the GET subcommand");

@@ -118,7 +118,7 @@ void ScanFields(Context& ctx, const keyspace::Object& object, const ScanOptions&
     if (!gives_up()) return scan.End(next);
     scan.TakeBack();
   }
-  if (!ctx.deferred->Accepts()) return;
+  if (!MayDefer(ctx, 2 * sizeof(void*) * std::min(options.count, stored.size()))) return;
   const std::optional<keyspace::ScanPage> page = hash.Page(options.cursor, options.count);
   const std::shared_ptr<keyspace::FieldsImage> some =
       page ? stored.table()->Hold(page->positions) : nullptr;

@@ -114,6 +114,10 @@ inline bool AreManyPicks(const Context& ctx, const keyspace::Object& object, siz
   return IsLongRead(ctx, steps, picks * (object.memory_bytes() / size));
 }
 
+// The working memory of deferred picks for each element of the collection: its place in an array,
+// and its share of the positions that PickPositions remembers.
+inline constexpr size_t kPickBytesPerElement = 64;
+
 // Visits `count` distinct random positions below `size`, using Floyd's sampling algorithm: each
 // step draws a position up to `last`, and uses `last` itself if that position was drawn before.
 template <typename Visit>
@@ -195,6 +199,10 @@ using MemberScores = std::unordered_map<std::string, double, StringHash, std::eq
 
 // An upper bound for the memory that a short member takes in a large set or sorted set.
 inline constexpr uint64_t kMemberBytesMax = 96;
+// Returns the memory that a member takes in a MemberSet or in MemberScores.
+inline uint64_t BytesInTable(std::string_view member) {
+  return kMemberBytesMax + Allocated(member.size());
+}
 
 // Returns the cost of looking up a member in `sets` sets.
 inline Cost CostOfLookups(std::string_view member, size_t sets) {

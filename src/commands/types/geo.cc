@@ -26,6 +26,7 @@
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "commands/types/zset.h"
@@ -595,17 +596,20 @@ struct GeoMatch {
   size_t number;  // Position in the order of discovery.
 };
 
-// Collects the members that lie in an area.
+// Collects the members that lie in an area. They are incomplete if `memory` is refused.
 class Finder {
  public:
-  Finder(const GeoArea& area, const Wanted& wanted)
-      : area_(area), most_(wanted.any ? wanted.count : std::numeric_limits<size_t>::max()) {}
+  Finder(const GeoArea& area, const Wanted& wanted, WorkingMemory& memory)
+      : area_(area),
+        memory_(memory),
+        most_(wanted.any ? wanted.count : std::numeric_limits<size_t>::max()) {}
 
-  bool full() const { return found_.size() >= most_; }
+  bool full() const { return found_.size() >= most_ || memory_.refused(); }
   void Try(const ScoredMember& item) {
     if (full()) return;
     const auto distance_m = area_.DistanceTo(PlaceOf(item.score));
-    if (distance_m) found_.push_back({item.member, item.score, *distance_m, found_.size()});
+    if (distance_m && memory_.Add(2 * sizeof(GeoMatch)))
+      found_.push_back({item.member, item.score, *distance_m, found_.size()});
   }
 
   // Returns the matches, sorted and limited as `wanted` says.
@@ -627,6 +631,7 @@ class Finder {
 
  private:
   const GeoArea& area_;
+  WorkingMemory& memory_;
   const size_t most_;
   std::vector<GeoMatch> found_;
 };
@@ -683,11 +688,12 @@ void DeferSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const
     held->push_back(set.tree()->Range(set.CountBelow(begin, false), set.CountBelow(end, false)));
   }
   ctx.deferred->Add(ctx.reply, 0, [held, area, wanted](ReplyWriter& reply) {
-    Finder finder(area, wanted);
+    WorkingMemory memory;
+    Finder finder(area, wanted, memory);
     for (const ScoredRange& range : *held) {
       range.ForEach(/*reverse=*/false, [&](const ScoredMember& item) { finder.Try(item); });
     }
-    ReplyFound(reply, finder.Take(wanted), wanted);
+    if (memory.Check(reply)) ReplyFound(reply, finder.Take(wanted), wanted);
     return true;
   });
 }
@@ -874,7 +880,8 @@ void StoreMatches(Context& ctx, const Object* source, const Query& query) {
   if (source != nullptr) {
     const GeoArea area = query.Area(TrigonometryFor(ctx));
     if (!AffordsSearch(ctx, ZsetReader(*source), area)) return;
-    Finder finder(area, query.wanted);
+    WorkingMemory memory(ctx);
+    Finder finder(area, query.wanted, memory);
     SearchCells(ZsetReader(*source), area, std::numeric_limits<size_t>::max(), finder, ctx.budget);
     for (const GeoMatch& one : finder.Take(query.wanted)) {
       items.emplace_back(one.member,
@@ -899,14 +906,15 @@ void Search(Context& ctx) {
   const ZsetReader set(*source);
   const GeoArea area = query.Area(TrigonometryFor(ctx));
   if (!AffordsSearch(ctx, set, area)) return;
-  Finder finder(area, query.wanted);
+  WorkingMemory memory(ctx);
+  Finder finder(area, query.wanted, memory);
   const auto steps_per_member = static_cast<size_t>(1 + area.extra_work() / kElementWork);
   const bool may_defer = ctx.deferred != nullptr && set.tree() != nullptr;
   const size_t members_max = may_defer ? ctx.deferred->steps_max() / steps_per_member : set.size();
   if (!SearchCells(set, area, members_max, finder, ctx.budget)) {
     return DeferSearch(ctx, set, area, query.wanted);
   }
-  ReplyFound(ctx.reply, finder.Take(query.wanted), query.wanted);
+  if (memory.Check(ctx.reply)) ReplyFound(ctx.reply, finder.Take(query.wanted), query.wanted);
 }
 
 template <Form kForm>

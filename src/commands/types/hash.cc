@@ -25,6 +25,7 @@
 #include "commands/core/key_events.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "keyspace/slot_states.h"
@@ -247,7 +248,9 @@ void PickFields(Context& ctx, const Object& object, int64_t count, Pick pick) {
   if (!ctx.deferred->Accepts()) return;
   const auto cursor = std::make_shared<HashCursor>(ctx.db, object);
   ctx.deferred->Add(ctx.reply, 0, [cursor, pick](ReplyWriter& reply) {
-    pick(reply, HashImage(*cursor));
+    WorkingMemory memory;
+    if (memory.AddOrReply(cursor->size() * kPickBytesPerElement, reply))
+      pick(reply, HashImage(*cursor));
     return true;
   });
 }

@@ -128,6 +128,10 @@ void CountLater(Context& ctx) {
   // Remove duplicates, so that a key that is named many times is retained only once.
   std::sort(objects.begin(), objects.end());
   objects.erase(std::unique(objects.begin(), objects.end()), objects.end());
+  size_t kept_bytes = 0;
+  for (const Object* object : objects)
+    kept_bytes += std::min(object->memory_bytes(), kNotWorthCursor);
+  if (!MayDefer(ctx, kept_bytes)) return;
   const auto values = std::make_shared<std::vector<HeldString>>();
   values->reserve(objects.size());
   for (const Object* object : objects) {

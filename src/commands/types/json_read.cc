@@ -15,10 +15,12 @@
 
 #include "base/function_ref.h"
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/json.h"
 #include "keyspace/json/parser.h"
 #include "keyspace/json/path.h"
@@ -53,6 +55,17 @@ bool TryAnswer(JsonAnswer answer, const JsonRead& read) {
   return true;
 }
 
+// Works like TryAnswer for a read that is not logged, and replies with OOM if its memory is
+// refused.
+bool TryAnswerReserving(JsonAnswer answer, const JsonRead& read) {
+  memory::Reservation reservation(memory::Use::kReads);
+  read.meter.ReserveFrom(&reservation);
+  const bool answered = TryAnswer(answer, read);
+  read.meter.ReserveFrom(nullptr);
+  if (read.meter.refused()) read.reply.Error(memory::kNoRoomError);
+  return answered || read.meter.refused();
+}
+
 // Runs one read on any number of documents, which share one budget.
 class DocumentReader {
  public:
@@ -76,7 +89,10 @@ class DocumentReader {
     const bool answered = TryAnswer(answer_, {args_, root, little, ctx_.reply});
     locked_work_left_ -= std::min(little.work_done(), allowed);
     if (answered) return true;
-    if (!ctx_.deferred->Accepts()) return false;
+    const size_t arg_bytes =
+        later_ == nullptr ? JsonArgBytes(args_) + args_.size() * sizeof(std::string) : 0;
+    if (!MayDefer(ctx_, sizeof(HeldString) + sizeof(Later) + copied + arg_bytes))
+      return !ctx_.deferred->refused();
     if (later_ == nullptr) {
       later_ = std::make_shared<Later>(
           Later{{args_.begin(), args_.end()}, JsonMeter(ctx_, JsonArgBytes(args_))});
@@ -84,14 +100,18 @@ class DocumentReader {
     const auto held = std::make_shared<HeldString>(ctx_.keyspace, &object, root.packed());
     // The first attempt was charged for the text that it was about to print.
     const size_t bytes = std::clamp(static_cast<size_t>(little.work_done()), copied, size);
-    ctx_.deferred->Add(
-        ctx_.reply, bytes, [answer = answer_, later = later_, held](resp::ReplyWriter& reply) {
-          const std::vector<std::string_view> args(later->args.begin(), later->args.end());
-          const json::Value copy(held->Bytes().data());
-          GrantPasses(copy, later->meter);
-          if (!TryAnswer(answer, {args, copy, later->meter, reply})) reply.Error(kOverBudget);
-          return true;
-        });
+    ctx_.deferred->Add(ctx_.reply, bytes,
+                       [answer = answer_, later = later_, held, size](resp::ReplyWriter& reply) {
+                         WorkingMemory memory;
+                         if (!memory.AddOrReply(size, reply)) return true;
+                         const std::vector<std::string_view> args(later->args.begin(),
+                                                                  later->args.end());
+                         const json::Value copy(held->Bytes().data());
+                         GrantPasses(copy, later->meter);
+                         if (!TryAnswerReserving(answer, {args, copy, later->meter, reply}))
+                           reply.Error(kOverBudget);
+                         return true;
+                       });
     return true;
   }
 
@@ -106,7 +126,8 @@ class DocumentReader {
     if (!meter_) meter_ = JsonMeter(ctx_, JsonArgBytes(args_));
     GrantPasses(root, *meter_);
     const int64_t before = meter_->work_done();
-    if (!TryAnswer(answer_, {args_, root, *meter_, ctx_.reply})) return RefuseOverBudget(ctx_);
+    const auto attempt = ctx_.session != nullptr ? TryAnswerReserving : TryAnswer;
+    if (!attempt(answer_, {args_, root, *meter_, ctx_.reply})) return RefuseOverBudget(ctx_);
     Spend(ctx_.budget, {.work = meter_->work_done() - before});
   }
 
@@ -234,8 +255,11 @@ Status AnswerMget(const JsonRead& read) {
 void JsonMget(Context& ctx) {
   const Args keys = ctx.args.subspan(1, ctx.args.size() - 2);
   json::Meter meter = JsonMeter(ctx, ctx.args.back().size());
+  memory::Reservation reservation(memory::Use::kReads);
+  if (ctx.session != nullptr) meter.ReserveFrom(&reservation);
   const Status status = json::Path::Parse(ctx.args.back(), meter).status();
   Spend(ctx.budget, {.work = meter.work_done()});
+  if (meter.refused()) return ctx.reply.Error(memory::kNoRoomError);
   if (!status.ok()) return ctx.reply.Error(status.message());
   DocumentReader reader(ctx, ctx.args.last(1), AnswerMget);
   ReplyBound bound(ctx);

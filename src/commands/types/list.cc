@@ -14,6 +14,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/list_value.h"
@@ -349,10 +350,11 @@ bool ParseSearch(Context& ctx, PositionSearch* search) {
 }
 
 void ReplyPositions(const ListReader& list, const PositionSearch& search, Budget* budget,
-                    ReplyWriter& reply) {
+                    bool logged, ReplyWriter& reply) {
   const size_t size = list.size();
   const size_t compared =
       search.compared_max == 0 ? size : std::min<size_t>(search.compared_max, size);
+  WorkingMemory memory(logged);
   std::vector<size_t> found;
   uint64_t skipped = 1;
   list.FindEqual(search.reverse ? size - compared : 0, search.reverse ? size : compared,
@@ -361,12 +363,14 @@ void ReplyPositions(const ListReader& list, const PositionSearch& search, Budget
                      ++skipped;
                      return true;
                    }
+                   if (!memory.Add(2 * sizeof(position))) return false;
                    found.push_back(position);
                    return search.count == 0 || found.size() < search.count;
                  });
   const bool stopped = search.count != 0 && found.size() == search.count;
   const size_t visited = !stopped ? compared : search.reverse ? size - found.back() : found.back();
   Spend(budget, CostOfSearch(visited, search.text));
+  if (!memory.Check(reply)) return;
   if (search.many) {
     reply.Array(found.size());
   } else if (found.empty()) {
@@ -384,9 +388,9 @@ void Lpos(Context& ctx) {
   search.text = ctx.args[2];
   const ListReader list(*object);
   ReplyFromList(ctx, list, IsLongRead(ctx, list.size()), 0,
-                [search = std::move(search), budget = ctx.budget](const ListReader& from,
-                                                                  ReplyWriter& reply) {
-                  ReplyPositions(from, search, budget, reply);
+                [search = std::move(search), budget = ctx.budget, logged = ctx.session == nullptr](
+                    const ListReader& from, ReplyWriter& reply) {
+                  ReplyPositions(from, search, budget, logged, reply);
                 });
 }
 

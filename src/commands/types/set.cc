@@ -14,6 +14,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/set_value.h"
@@ -211,7 +212,7 @@ void Srandmember(Context& ctx) {
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const SetReader set(*object);
   if (AreManyPicks(ctx, *object, set.size(), count)) {
-    if (!ctx.deferred->Accepts()) return;
+    if (!MayDefer(ctx, set.has_fields() ? 0 : 2 * set.size() * sizeof(std::string))) return;
     if (!set.has_fields()) {
       CopiedMembers copied;
       set.ForEach([&](std::string_view member) { copied.members.emplace_back(member); });
@@ -223,6 +224,8 @@ void Srandmember(Context& ctx) {
     }
     const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
     return ctx.deferred->Add(ctx.reply, 0, [cursor, count, seed = ctx.seed](ReplyWriter& reply) {
+      WorkingMemory memory;
+      if (!memory.AddOrReply(cursor->size() * kPickBytesPerElement, reply)) return true;
       const HashImage image(*cursor);
       FieldPicker(reply, image, seed, /*with_values=*/false).Pick(count);
       return true;
@@ -295,14 +298,18 @@ int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget
   return limit == 0 ? count : std::min(count, limit);
 }
 
-// Visits each member of the result once.
-void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit visit) {
+// Visits each member of the result once. Stops early if `memory` is refused.
+void VisitResult(SetOperation operation, std::vector<const Object*> sets, WorkingMemory& memory,
+                 Visit visit) {
   bool more = true;
   const auto visit_those = [&](const Object* set, FunctionRef<bool(std::string_view)> belongs) {
     if (set == nullptr) return;
     SetReader(*set).ForEach([&](std::string_view member) {
-      if (more && belongs(member)) more = visit(member);
+      if (more && !memory.refused() && belongs(member)) more = visit(member);
     });
+  };
+  const auto insert = [&](MemberSet& table, std::string_view member) {
+    return table.emplace(member).second && memory.Add(BytesInTable(member));
   };
   const std::span<const Object* const> all = sets;
   switch (operation) {
@@ -322,7 +329,7 @@ void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit 
     case SetOperation::kUnion: {
       MemberSet seen;
       for (const Object* const set : all) {
-        visit_those(set, [&](std::string_view member) { return seen.emplace(member).second; });
+        visit_those(set, [&](std::string_view member) { return insert(seen, member); });
       }
       break;
     }
@@ -334,7 +341,7 @@ void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit 
       MemberSet removed;
       if (TableIsFaster(SetReader(*all[0]).size(), size, others.size())) {
         for (const Object* const set : others) {
-          visit_those(set, [&](std::string_view member) { return removed.emplace(member), false; });
+          visit_those(set, [&](std::string_view member) { return insert(removed, member), false; });
         }
         visit_those(all[0], [&](std::string_view member) { return !removed.contains(member); });
       } else {
@@ -353,11 +360,14 @@ void ReplySetResult(Context& ctx) {
   std::string members;
   resp::ReplyWriter writer(&members, 2);
   size_t count = 0;
-  VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+  WorkingMemory memory(ctx);
+  VisitResult(kOperation, std::move(sets), memory, [&](std::string_view member) {
+    if (!memory.Add(2 * member.size() + kElementGrowth)) return false;
     writer.Bulk(member);
     ++count;
     return true;
   });
+  if (!memory.Check(ctx.reply)) return;
   ctx.reply.Set(count);
   ctx.reply.buffer().append(members);
   static_cast<void>(bound.Exceeded());
@@ -370,7 +380,8 @@ void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
   ctx.db.Delete(ctx.args[1]);
   SetWriter target(ctx.db, ctx.args[1]);
   if (kOperation != SetOperation::kUnion) {
-    VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+    WorkingMemory memory(ctx);
+    VisitResult(kOperation, std::move(sets), memory, [&](std::string_view member) {
       target.Add(member);
       return true;
     });
@@ -392,7 +403,8 @@ void StoreSetResult(Context& ctx) {
     return StoreDirectly<kOperation>(ctx, std::move(sets));
   }
   std::vector<std::string> members;
-  VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+  WorkingMemory memory(ctx);
+  VisitResult(kOperation, std::move(sets), memory, [&](std::string_view member) {
     members.emplace_back(member);
     return true;
   });

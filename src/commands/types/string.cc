@@ -18,6 +18,7 @@
 #include "commands/core/expiry_args.h"
 #include "commands/core/key_events.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
 
@@ -874,14 +875,24 @@ void Lcs(Context& ctx) {
 
   Spend(ctx.budget, {.work = static_cast<int64_t>(bytes[0].size() * bytes[1].size())});
   const bool few = (bytes[0].size() + 1) * (bytes[1].size() + 1) <= kCellsAtOnce;
-  if (few || ctx.deferred == nullptr) return Compare(ctx.reply, options, bytes[0], bytes[1], [] {});
-  if (!ctx.deferred->Accepts()) return;
+  // The copies of both strings, two rows of the table, and one bit for each of its cells.
+  const size_t peak_bytes = bytes[0].size() + bytes[1].size() * (1 + 2 * sizeof(uint32_t)) +
+                            (options.length ? 0 : bytes[0].size() * bytes[1].size() / 8);
+  if (few || ctx.deferred == nullptr) {
+    WorkingMemory memory(ctx);
+    if (!memory.AddOrReply(peak_bytes, ctx.reply)) return;
+    return Compare(ctx.reply, options, bytes[0], bytes[1], [] {});
+  }
+  if (!MayDefer(ctx, 2 * kNotWorthCursor)) return;
   const auto a = std::make_shared<HeldString>(ctx.keyspace, objects[0], bytes[0]);
   const auto b = std::make_shared<HeldString>(ctx.keyspace, objects[1], bytes[1]);
-  ctx.deferred->Add(ctx.reply, 0, [a, b, options, &keyspace = ctx.keyspace](ReplyWriter& reply) {
-    Compare(reply, options, a->Bytes(), b->Bytes(), [&] { keyspace.BetweenHolds(); });
-    return true;
-  });
+  ctx.deferred->Add(
+      ctx.reply, 0, [a, b, options, peak_bytes, &keyspace = ctx.keyspace](ReplyWriter& reply) {
+        WorkingMemory memory;
+        if (!memory.AddOrReply(peak_bytes, reply)) return true;
+        Compare(reply, options, a->Bytes(), b->Bytes(), [&] { keyspace.BetweenHolds(); });
+        return true;
+      });
 }
 
 constexpr CommandSpec kStringCommands[] = {

@@ -20,6 +20,7 @@
 #include "commands/core/key_events.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/type.h"
@@ -471,11 +472,13 @@ void Zrandmember(Context& ctx) {
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const ZsetReader set(*object);
   if (AreManyPicks(ctx, *object, set.size(), count)) {
-    if (!ctx.deferred->Accepts()) return;
+    if (!MayDefer(ctx, set.tree() != nullptr ? 0 : object->memory_bytes())) return;
     keyspace::ElementCursor held = HoldElements(ctx.keyspace, *object);
     return ctx.deferred->Add(
         ctx.reply, 0,
         [held = std::move(held), count, with_scores, seed = ctx.seed](ReplyWriter& reply) {
+          WorkingMemory memory;
+          if (!memory.AddOrReply(held.size * kPickBytesPerElement, reply)) return true;
           std::vector<ScoredMember> items;
           items.reserve(held.size);
           held.for_each([&](const keyspace::Element& member) {
@@ -524,13 +527,15 @@ void Zscan(Context& ctx) {
   }
   ScanReply scan(ctx.reply);
   const bool may_defer = ctx.deferred != nullptr;
+  size_t page_bytes = 0;
   const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {
+    page_bytes += BytesInTable(item.member);
     if (may_defer && options.match.slow()) return;
     AddIfMatching(scan, options, item);
   });
   if (!may_defer || !options.match.slow()) return scan.End(next);
   scan.TakeBack();
-  if (!ctx.deferred->Accepts()) return;
+  if (!MayDefer(ctx, page_bytes)) return;
   // The MATCH pattern is slow, so copy the members now and match them after the stripe locks are
   // released.
   std::vector<std::pair<std::string, double>> items;

@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
+#include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
 #include "commands/types/zset.h"
@@ -107,14 +108,19 @@ double AggregateScores(Aggregate how, double a, double b) {
 
 // Computes the union, intersection or difference. For a union or intersection, `sources` must be
 // sorted by size: Redis adds the scores in that order, and a floating-point sum depends on the
-// order.
+// order. The result is incomplete if `memory` is refused.
 MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
-                          const std::vector<Source>& sources) {
+                          const std::vector<Source>& sources, WorkingMemory& memory) {
   MemberScores result;
+  const auto fits = [&](std::string_view member) {
+    return memory.Add(BytesInTable(member) + sizeof(ScoredMember));
+  };
   if (operation == ZsetOperation::kUnion) {
     for (const Source& source : sources) {
       source.ForEach([&](std::string_view member, double score) {
+        if (memory.refused()) return;
         const auto [at, is_new] = result.try_emplace(std::string(member), score);
+        if (is_new && !fits(member)) return;
         if (!is_new) at->second = AggregateScores(how, at->second, score);
       });
     }
@@ -126,10 +132,12 @@ MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
       TableIsFaster(sources[0].size(), others_size, sources.size() - 1)) {
     MemberSet removed;
     for (size_t i = 1; i < sources.size(); ++i) {
-      sources[i].ForEach([&](std::string_view member, double) { removed.emplace(member); });
+      sources[i].ForEach([&](std::string_view member, double) {
+        if (!removed.contains(member) && fits(member)) removed.emplace(member);
+      });
     }
     sources[0].ForEach([&](std::string_view member, double score) {
-      if (!removed.contains(member)) result.emplace(member, score);
+      if (!removed.contains(member) && fits(member)) result.emplace(member, score);
     });
     return result;
   }
@@ -139,7 +147,7 @@ MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
       if (other.has_value() != (operation == ZsetOperation::kIntersection)) return;
       if (other) score = AggregateScores(how, score, *other);
     }
-    result.emplace(member, score);
+    if (fits(member)) result.emplace(member, score);
   });
   return result;
 }
@@ -170,14 +178,17 @@ void ParseCombineOptions(ArgParser& parser, ZsetOperation operation, bool may_ha
   }
 }
 
-// Returns false after replying with an error if a key holds neither a set nor a sorted set.
+// Returns false after replying with an error if a key holds neither a set nor a sorted set, or if
+// `memory` is refused.
 bool FindSources(Context& ctx, ZsetOperation operation, Args keys, const CombineOptions& options,
-                 std::vector<Source>* sources) {
+                 WorkingMemory& memory, std::vector<Source>* sources) {
   struct Found {
     const Object* object;
     double weight;
     size_t size;
   };
+  if (!memory.AddOrReply(keys.size() * (2 * sizeof(Found) + sizeof(Source)), ctx.reply))
+    return false;
   std::vector<Found> found;
   for (size_t i = 0; i < keys.size(); ++i) {
     const Object* const object = ctx.db.Find(keys[i]);
@@ -201,7 +212,7 @@ bool FindSources(Context& ctx, ZsetOperation operation, Args keys, const Combine
 // Parses the arguments, starting with numkeys at args[at], and computes the result. Returns false
 // after replying with an error.
 bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
-                 CombineOptions* options, MemberScores* result) {
+                 WorkingMemory& memory, CombineOptions* options, MemberScores* result) {
   ArgParser parser(ctx.args, at);
   const Args keys = NextNumberedKeys(parser, ctx.args[0]);
   options->weights.assign(keys.size(), 1);
@@ -214,16 +225,17 @@ bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have
   ParseCombineOptions(parser, operation, may_have_scores, options);
   if (!parser.Check(ctx)) return false;
   std::vector<Source> sources;
-  if (!FindSources(ctx, operation, keys, *options, &sources)) return false;
-  *result = CombineZsets(operation, options->aggregate, sources);
-  return true;
+  if (!FindSources(ctx, operation, keys, *options, memory, &sources)) return false;
+  *result = CombineZsets(operation, options->aggregate, sources, memory);
+  return memory.Check(ctx.reply);
 }
 
 template <ZsetOperation kOperation>
 void ReplyZsetResult(Context& ctx) {
   CombineOptions options;
+  WorkingMemory memory(ctx);
   MemberScores result;
-  if (!CombineArgs(ctx, 1, kOperation, /*may_have_scores=*/true, &options, &result)) return;
+  if (!CombineArgs(ctx, 1, kOperation, /*may_have_scores=*/true, memory, &options, &result)) return;
   std::vector<ScoredMember> items;
   items.reserve(result.size());
   for (const auto& [member, score] : result) items.push_back({member, score});
@@ -235,8 +247,10 @@ void ReplyZsetResult(Context& ctx) {
 template <ZsetOperation kOperation>
 void StoreZsetResult(Context& ctx) {
   CombineOptions options;
+  WorkingMemory memory(ctx);
   MemberScores result;
-  if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, &options, &result)) return;
+  if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, memory, &options, &result))
+    return;
   // Sort the members, because the stored value must not depend on the order of a hash table.
   std::vector<ScoredMember> items;
   items.reserve(result.size());
@@ -259,9 +273,10 @@ void Zintercard(Context& ctx) {
   ArgParser parser(ctx.args, 1);
   const Args keys = NextNumberedKeys(parser, ctx.args[0]);
   if (!parser.Check(ctx)) return;
+  WorkingMemory memory(ctx);
   std::vector<Source> sources;
   const CombineOptions options = {.weights = std::vector<double>(keys.size(), 1)};
-  if (!FindSources(ctx, ZsetOperation::kIntersection, keys, options, &sources)) return;
+  if (!FindSources(ctx, ZsetOperation::kIntersection, keys, options, memory, &sources)) return;
   const int64_t limit = ParseCardLimit(parser);
   if (!parser.Check(ctx)) return;
   const auto others = std::span(sources).subspan(1);

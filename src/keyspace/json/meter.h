@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "base/memory_account.h"
 #include "base/status.h"
 
 namespace kiwi::json {
@@ -45,7 +46,7 @@ class Meter {
   bool Hold(size_t bytes) {
     bytes_left_ -= static_cast<int64_t>(bytes);
     exhausted_ |= bytes_left_ < 0;
-    return !exhausted_;
+    return Foresee(0);
   }
   void Release(size_t bytes) { bytes_left_ += static_cast<int64_t>(bytes); }
   // Raises the limits. It does not revive a meter that has run out.
@@ -56,12 +57,32 @@ class Meter {
     bytes_left_ = std::min(bytes_left_ + bytes, kBytesMax);
   }
 
+  // For reads that are not logged: until this is called with null, all further memory must also fit
+  // into `reservation`, or the meter runs out. Do not call Grant meanwhile.
+  void ReserveFrom(memory::Reservation* reservation) {
+    reservation_ = reservation;
+    bytes_left_unreserved_ = bytes_left_;
+  }
+  bool reserves() const { return reservation_ != nullptr; }
+  bool refused() const { return refused_; }  // True if the reservation has made the meter run out.
+  // Reserves `bytes` beyond the held ones, without a charge. Returns false if the meter has run
+  // out.
+  bool Foresee(size_t bytes) {
+    if (!reserves() || exhausted_) return !exhausted_;
+    const uint64_t peak = static_cast<uint64_t>(bytes_left_unreserved_ - bytes_left_) + bytes;
+    exhausted_ = refused_ = peak > reservation_->bytes() && !reservation_->TryResize(peak);
+    return !exhausted_;
+  }
+
  private:
   int64_t work_max_;
   int64_t work_granted_ = 0;
   int64_t work_done_ = 0;
   int64_t bytes_left_;
   bool exhausted_ = false;
+  bool refused_ = false;
+  memory::Reservation* reservation_ = nullptr;
+  int64_t bytes_left_unreserved_ = 0;  // bytes_left_ at the call of ReserveFrom.
 };
 
 // Returns the work of copying or comparing `bytes`.

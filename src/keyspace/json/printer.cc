@@ -42,10 +42,28 @@ void AppendEscape(char c, std::string& out) {
   }
 }
 
+// Returns an upper bound for the compact text of a value and the separator after it.
+size_t TextBytesMax(Value value) {
+  if (value.is_container()) {
+    size_t bytes = 3;
+    for (const Value child : value.elements()) bytes += TextBytesMax(child);
+    return bytes;
+  }
+  if (value.kind() != Kind::kString) return 6 * value.packed().size();
+  const std::string_view rest = value.payload().substr(UnescapedPrefix(value.payload()));
+  return 3 + value.payload().size() +
+         5 * static_cast<size_t>(std::ranges::count_if(rest, NeedsEscape));
+}
+
 }  // namespace
 
 void Printer::Print(Value value) {
   if (!meter_.Spend(value.packed().size())) return;
+  if (meter_.reserves()) {  // The charge for the text comes too late for a reservation.
+    const size_t bytes = out_.size() + TextBytesMax(value);
+    if (bytes > out_.capacity() && !meter_.Foresee(bytes)) return;
+    out_.reserve(bytes);
+  }
   PrintValue(value);
   Reserve(0);
 }
@@ -83,8 +101,11 @@ void Printer::BreakLine() {
   for (size_t i = 0; i < depth_; ++i) out_ += format_.indent;
 }
 
-// Print charges a unit for each byte of a value, and whitespace costs the same.
-bool Printer::ReserveWhitespace(size_t bytes) { return meter_.Spend(bytes) && Reserve(bytes); }
+// Print charges a unit for each byte of a value, and whitespace costs the same. The text exists
+// twice while its buffer grows.
+bool Printer::ReserveWhitespace(size_t bytes) {
+  return meter_.Spend(bytes) && Reserve(bytes) && meter_.Foresee(held_);
+}
 
 bool Printer::Reserve(size_t more) {
   if (meter_.exhausted()) return false;
