@@ -1,0 +1,230 @@
+"""No command gets a node with default options killed in a container of 256 MB. families.py lists the forms.
+
+A node may refuse a form or disconnect its client. Run with -s to see the time and the first reply of each form.
+"""
+import collections
+import concurrent.futures
+import contextlib
+import selectors
+import threading
+import time
+
+import pytest
+
+from limits.families import COPY, FAMILIES, MB, MEMBERS, Data, Form, call
+from testing.cgroups import memory_cgroups
+from testing.cluster import STEADY, Cluster
+from testing.resp import RespError, info, ok
+from testing.server import ServerFailure
+from testing.suites import by_depth
+from testing.wait import wait_until
+
+LIMIT_BYTES = 256 * MB
+CLIENTS = 50
+MODES = ("alone", "pipelined", "in MULTI", f"from {CLIENTS} clients")
+DEADLINE_SECONDS = 300
+WORK_LIMIT = "storage.apply-work-limit"
+# The error for an unknown command repeats its name, also in a transaction or to a subscriber.
+END = b"end-of-the-form"
+CACHE = {"storage.backend": "memory"}
+
+
+def test_each_command_is_in_one_family(node):
+    table = collections.Counter(row[0].decode() for entry in node.command("COMMAND") for row in entry[9] or [entry])
+    assigned = collections.Counter(name for names in MEMBERS.values() for name in names)
+    assert not table - assigned, "add these commands to families.py, with their most expensive forms"
+    assert not assigned - table, "these commands are unknown, or in several families"
+
+
+def test_the_forms_are_valid(node):
+    for family in FAMILIES.values():
+        for item in family(lambda size: min(size, 3)):
+            is_form = isinstance(item, Form)
+            with node.client() as client:
+                client.send(b"".join(item.calls) + (is_form and item.undo or b"") + call("", END))
+                errors = []
+                while END.decode() not in str(reply := client.read()):
+                    errors += [reply] if isinstance(reply, RespError) else []
+            assert [error.split()[0] for error in errors] == ([item.error] if is_form and item.error else []), errors
+        ok(node.command("FLUSHALL"))
+
+
+def copy_of(request, number):
+    return request.replace(COPY.encode(), b"%04d" % number)
+
+
+class Sender:
+    """A connection that sends its requests without blocking, and discards the replies."""
+
+    scratch = memoryview(bytearray(MB))
+
+    def __init__(self, node, requests, unfinished):
+        self.sock = node.client().sock
+        self.sock.setblocking(False)
+        self.unsent = collections.deque(map(memoryview, requests))
+        self.unsent.append(self.unsent.pop()[:-3] if unfinished else call("", END))
+        self.head = self.tail = b""
+
+    def step(self, events):
+        """Returns false once the node has answered everything, or has closed the connection."""
+        try:
+            if events & selectors.EVENT_READ:
+                data = self.scratch[:self.sock.recv_into(self.scratch)]
+                self.head, self.tail = self.head or bytes(data[:60]), (self.tail + data[-200:])[-200:]
+                return bool(data) and END not in self.tail
+            if rest := self.unsent[0][self.sock.send(self.unsent[0]):]:
+                self.unsent[0] = rest
+            else:
+                self.unsent.popleft()
+        except BlockingIOError:
+            pass
+        except ConnectionError:
+            return False
+        return True
+
+
+def send_all(node, connections, unfinished):
+    """Sends each list of requests on its own connection. All stay open to the end. Returns the start of one reply."""
+    with selectors.DefaultSelector() as selector, contextlib.ExitStack() as stack:
+        senders = [Sender(node, requests, unfinished) for requests in connections]
+        for sender in senders:
+            selector.register(stack.enter_context(sender.sock), selectors.EVENT_READ | selectors.EVENT_WRITE, sender)
+
+        def done():
+            ready = selector.select(0.3)
+            for key, events in ready:
+                if not key.data.step(events):
+                    selector.unregister(key.fileobj)
+                elif not key.data.unsent:
+                    selector.modify(key.fileobj, selectors.EVENT_READ, key.data)
+            return not selector.get_map() or (unfinished and not ready)
+        wait_until("each client is answered or disconnected", done, DEADLINE_SECONDS, pause=0)
+        return senders[0].head
+
+
+@contextlib.contextmanager
+def bystander(node):
+    """Reads during the block. The client may have to wait for a long command, but gets no OOM and stays connected."""
+    done = threading.Event()
+
+    def is_served():
+        reply = client.command("GET", "bystander")
+        assert reply is None or reply.startswith(("BUSY", "LOADING")), f"another client got {reply}"
+        return reply is None
+
+    def keep_reading():
+        while not done.wait(0.02):
+            wait_until("another client is served", is_served)
+
+    with node.client() as client, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(keep_reading)
+        try:
+            yield
+        finally:
+            done.set()
+        reading.result()
+
+
+def insist(node, requests, db=0):
+    """Sends each request until the node has room for it."""
+    def accepted(request):
+        client.send(request)
+        return not str(client.read()).startswith(("OOM", "LOADING", "BUSY "))
+
+    with node.client() as client:
+        ok(client.command("SELECT", db))
+        for request in requests:
+            wait_until(f"the node accepts {request[:60]}", lambda: accepted(request))
+
+
+def prepare(node, data, share, chance):
+    """Creates the missing data, and fills another database until the node holds `share` of a cache's maxmemory."""
+    for item in data:
+        if node.command("TOUCH", item.key) != 1:
+            insist(node, item.calls)
+    memory = info(node, "memory")
+    missing = int(share * (int(memory["maxmemory"]) or LIMIT_BYTES // 2)) - int(memory["used_memory_dataset"])
+    insist(node, (call("MSET", *(chance.randbytes(size) for size in (8, 4000) * 50))
+                  for _ in range(missing // (50 * 4200))), db=1)
+
+
+@contextlib.contextmanager
+def smaller_work_limit(node, divisor):
+    limit = int(node.command("CONFIG", "GET", WORK_LIMIT)[1])
+    ok(node.command("CONFIG", "SET", WORK_LIMIT, limit // divisor))
+    yield
+    insist(node, [call("CONFIG SET", WORK_LIMIT, limit)])
+
+
+def attack(node, form, mode):
+    """Sends the form, and removes what it has stored. Returns the start of one reply."""
+    count = dict(zip(MODES, (1, by_depth(4, 50), by_depth(10, 50), CLIENTS)))[mode]
+    request = b"".join(form.calls)
+    copies = [copy_of(request, number) for number in range(count)] if COPY.encode() in request else [request] * count
+    if mode == "in MULTI":
+        copies = [call("MULTI"), *copies] + ([] if form.unfinished else [call("EXEC")])
+    with contextlib.ExitStack() as stack:
+        if form.runaway and count > 1:  # Each copy would take seconds.
+            stack.enter_context(smaller_work_limit(node, by_depth(250, 10)))
+        for subscription in form.listeners:
+            listener = stack.enter_context(node.client())
+            listener.send(subscription)
+            listener.sock.recv(1)
+        stack.enter_context(bystander(node))
+        head = send_all(node, [[copy] for copy in copies] if mode == MODES[-1] else [copies], form.unfinished)
+    insist(node, [copy_of(form.undo, number) for number in range(count) if form.undo] + [call("DEL out")])
+    return head
+
+
+def reserved_bytes(node):
+    return sum(int(value) for name, value in info(node, "memory").items()
+               if name.startswith("mem_") and name.endswith("_reserved"))
+
+
+@contextlib.contextmanager
+def step(name, cluster, groups):
+    """Names the step in its failure. Ends the nodes then, so that no report of their exit takes its place."""
+    try:
+        yield
+        assert not any(group.kills() for group in groups)
+    except Exception as error:
+        for server in cluster.servers:
+            with contextlib.suppress(ServerFailure):
+                server.kill()
+        cause = "the kernel has killed a node" if any(group.kills() for group in groups) else repr(error)
+        raise AssertionError(f"{name}: {cause}") from error
+
+
+FULL_DEPTH = pytest.mark.suite("limits", full=True)
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+@pytest.mark.exclusive
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize("options, nodes, share", [
+    pytest.param(CACHE, 1, 2 / 3, id="cache"),
+    pytest.param({}, 1, 1, id="durable"),
+    pytest.param(CACHE, 1, 1, id="full", marks=FULL_DEPTH),
+    pytest.param(CACHE | STEADY, 3, 2 / 3, id="follower", marks=FULL_DEPTH)])
+def test_a_node_survives(family, options, nodes, share, chance):
+    items = list(FAMILIES[family](lambda size: size))
+    data = [item for item in items if isinstance(item, Data)]
+    modes = MODES if options else by_depth(MODES[:-1], MODES)  # The many clients take most of the time.
+    with memory_cgroups(nodes, LIMIT_BYTES) as groups, contextlib.closing(Cluster(options, nodes)) as cluster:
+        for server, group in zip(cluster.servers, groups):
+            server.launcher = group.launcher()
+        node = (cluster.start().followers() or cluster.servers)[0]
+        for form, mode in ((item, mode) for item in items if isinstance(item, Form) for mode in modes):
+            with step(f"{form.name}, {mode}", cluster, groups):
+                prepare(node, data, share, chance)
+                begin = time.monotonic()
+                head = attack(node, form, mode)
+                # Idle connections and the definitions of indexes keep a little.
+                wait_until("the reservations are released", lambda: max(map(reserved_bytes, cluster.servers)) < MB)
+                insist(node, [call("SET served 1")])
+                print(f"{time.monotonic() - begin:5.1f} s  {form.name}, {mode}: {head}")
+        with step("the next start", cluster, groups):
+            node.kill()
+            node.start()
+            cluster.wait_serving(DEADLINE_SECONDS)
