@@ -10,8 +10,8 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/once_call.h"
+#include "commands/core/runaways.h"
 #include "commands/core/spec.h"
-#include "commands/scripting/runaways.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"
@@ -149,7 +149,9 @@ void RunOnce(Context& ctx) {
   // Taking a reply back does not reset discarded_bytes, so a handler may replace its reply only
   // with an error. Any other replacement would be stored only by the node that discards nothing.
   const bool complete = reply.discarded_bytes() == 0 || text.starts_with('-');
-  if (runs) StoreReceipt(ctx, logged.fingerprint, complete ? text : std::string_view());
+  const bool busy = inner->args[0] != kLoggedScript && text.starts_with('-') &&
+                    text.substr(1).starts_with(kAfterRunaways);
+  if (runs && !busy) StoreReceipt(ctx, logged.fingerprint, complete ? text : std::string_view());
 }
 
 constexpr KeySpec kOnceKeys[] = {

@@ -8,6 +8,7 @@
 
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
+#include "commands/core/runaways.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/replay_cost.h"
 #include "request/admission.h"
@@ -249,6 +250,9 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
         break;
       case TransactionVerdict::kWatchedKeyChanged:
         reply.NullArray();
+        break;
+      case TransactionVerdict::kAfterRunaways:
+        reply.Error(commands::kAfterRunaways);
         break;
       case TransactionVerdict::kOverBudget:
         reply.Error(commands::kTransactionOverBudget);

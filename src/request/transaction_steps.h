@@ -13,6 +13,7 @@
 
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
+#include "commands/core/runaways.h"
 #include "raft/node/entry_codec.h"
 #include "request/transaction.h"
 
@@ -27,9 +28,10 @@ struct TransactionStep {
   int64_t db = 0;
 };
 
-enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget };
+enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget, kAfterRunaways };
 
 // Decides whether the transaction runs. The decision depends only on its log record and the keys.
+// A transaction that is over its budget counts as a runaway (commands/core/runaways.h).
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const keyspace::AccessContext& access,
                                     const raft::Watches& watches,
@@ -43,7 +45,7 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
 template <typename Visit>
 void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                     uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {
-  commands::Budget budget(keyspace);
+  commands::Budget budget = commands::Budget::ForEntry(keyspace, access);
   uint64_t ordinal = 0;  // The step's position in the log record.
   for (size_t i = 0; i < steps.size(); ++i) {
     const TransactionStep& step = steps[i];
@@ -62,6 +64,8 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     if (!visit(i, run_write)) return;
     if (step.logged) ++ordinal;
   }
+  if (budget.overdrawn() && commands::CountsAllRunaways(access))
+    commands::NoteRunaway(keyspace.records(), access);
 }
 
 }  // namespace kiwi::request

@@ -7,6 +7,7 @@
 #include "base/function_ref.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/key_access.h"
+#include "commands/core/runaways.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/type.h"
@@ -155,6 +156,19 @@ Budget::Budget(const keyspace::Keyspace& keyspace)
     : work_left_(keyspace.Get(&KeyspaceOptions::apply_work_limit)),
       growth_left_(GrowthLimit(keyspace)) {}
 
+Budget Budget::ForEntry(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) {
+  constexpr int64_t kReduction = 4096;  // Leaves about a millisecond of the default limit.
+  constexpr int64_t kWorkMin = 10'000;
+  constexpr int64_t kGrowthMax = 256 << 10;
+  Budget budget(keyspace);
+  budget.reduced_ = CountsAllRunaways(access) && FollowsRunaways(keyspace.records(), access);
+  if (budget.reduced_) {
+    budget.work_left_ = std::min(budget.work_left_, kWorkMin + budget.work_left_ / kReduction);
+    budget.growth_left_ = std::min(budget.growth_left_, kGrowthMax);
+  }
+  return budget;
+}
+
 bool Budget::Take(const Cost& cost) {
   if (cost.work > std::max<int64_t>(work_left_, 0) ||
       cost.growth > std::max<int64_t>(growth_left_, 0)) {
@@ -171,14 +185,22 @@ void Budget::Grant(const Cost& allowance) {
 }
 
 Budget BudgetWith(const Context& ctx, const Cost& allowance) {
-  Budget budget = ctx.budget != nullptr ? *ctx.budget : Budget(ctx.keyspace);
+  Budget budget = ctx.budget != nullptr    ? *ctx.budget
+                  : ctx.session == nullptr ? Budget::ForEntry(ctx.keyspace, ctx.db.access())
+                                           : Budget(ctx.keyspace);
   budget.Grant(allowance);
   return budget;
 }
 
+void NoteOverBudget(Context& ctx) {
+  if (ctx.session == nullptr && ctx.budget == nullptr && CountsAllRunaways(ctx.db.access()))
+    NoteRunaway(ctx.keyspace.records(), ctx.db.access());
+}
+
 void RefuseOverBudget(Context& ctx) {
   if (ctx.budget != nullptr) ctx.budget->Exhaust();
-  ctx.reply.Error(kOverBudget);
+  ctx.reply.Error(BudgetWith(ctx, {}).reduced() ? kAfterRunaways : kOverBudget);
+  NoteOverBudget(ctx);
 }
 
 Cost NoCost(const Command&, Args, const Db&) { return {}; }
@@ -280,6 +302,11 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     return true;
   }
   const Db db(keyspace_, static_cast<int>(db_index), access_);
+  // A reduced budget must not end an ordinary transaction halfway, so assume the worst case.
+  if (budget_.reduced() && CostFunctionOf(command) == MeteredCost &&
+      (command.Is(kScript) || !budget_.Take({.work = CostOfKeys(command, args, db).work}))) {
+    return false;
+  }
   // Each estimate measures growth from the key's size before the transaction, so estimates for the
   // same key overlap. Count only the largest one.
   return TakeEstimates(command, args, db, budget_, [&](Cost cost) {

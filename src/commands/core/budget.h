@@ -52,7 +52,11 @@ class Budget {
  public:
   // Starts with the keyspace's apply-work-limit and apply-growth-limit.
   explicit Budget(const keyspace::Keyspace& keyspace);
+  // Returns the budget for the next unit of the entry that is being applied, which is reduced after
+  // runaways (runaways.h). Only the applier may call this.
+  static Budget ForEntry(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access);
 
+  bool reduced() const { return reduced_; }
   int64_t work_left() const { return work_left_; }
   int64_t growth_left() const { return growth_left_; }
   bool overdrawn() const { return work_left_ < 0 || growth_left_ < 0; }
@@ -79,6 +83,7 @@ class Budget {
  private:
   int64_t work_left_;
   int64_t growth_left_;
+  bool reduced_ = false;
   std::shared_ptr<const std::string> program_;
 };
 
@@ -99,8 +104,10 @@ Text SpendOnFloat(Budget* budget, Text text) {
 // Returns a copy of ctx.budget with `allowance` added. Starts from a fresh budget if ctx.budget is
 // null. Meant for handlers that only learn their cost while reading their input.
 Budget BudgetWith(const Context& ctx, const Cost& allowance);
-// Replies with kOverBudget and exhausts ctx.budget, if there is one. The handler must not have
-// changed anything.
+// Counts the call as a runaway if it is logged, and is not part of a transaction or script.
+void NoteOverBudget(Context& ctx);
+// Replies with kOverBudget, or with BUSY if the budget was reduced. Exhausts ctx.budget, if there
+// is one, and calls NoteOverBudget. The handler must not have changed anything.
 void RefuseOverBudget(Context& ctx);
 
 // --- for CommandSpec::cost ---
@@ -152,7 +159,7 @@ int64_t GrowthOfStoredArgs(const Command& command, Args args, const keyspace::Db
 class TransactionEstimate {
  public:
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
-      : keyspace_(keyspace), access_(access), budget_(keyspace) {}
+      : keyspace_(keyspace), access_(access), budget_(Budget::ForEntry(keyspace, access)) {}
 
   // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in
   // `args` must outlive this object.

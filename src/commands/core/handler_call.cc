@@ -98,8 +98,11 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   const int index = static_cast<int>(call.db);
   const auto run = [&](keyspace::Db& db) {
     Context context = ContextOf(keyspace, db, call, reply);
-    if (!IsAlwaysAffordable(command) && !Afford(command, call.args, db, call.budget)) [[unlikely]]
-      return RefuseOverBudget(context);
+    if (!IsAlwaysAffordable(command) && !Afford(command, call.args, db, call.budget)) [[unlikely]] {
+      // The call is no runaway, because it has not done the work.
+      if (call.budget != nullptr) call.budget->Exhaust();
+      return reply.Error(kOverBudget);
+    }
     WithCheckedKeys(command, context, command.spec->handler);
   };
   if (call.session != nullptr) {

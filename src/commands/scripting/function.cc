@@ -154,10 +154,12 @@ void FunctionLoad(Context& ctx) {
   if (!replace && IsNameTaken(ctx, replaced, text)) {
     return ctx.reply.Error("ERR Library '" + name + "' already exists");
   }
+  if (BudgetWith(ctx, {}).reduced()) return RefuseOverBudget(ctx);
   std::string error;
   Cost cost;
   LibraryRef library = MakeLibrary(text, name, &cost, &error);
   Spend(ctx.budget, cost);
+  if (cost.work > lua::Interpreter::kLoadBudget) NoteOverBudget(ctx);
   if (library == nullptr) return ctx.reply.Error(error);
   for (const StoredFunction& function : library->functions) {
     const LibraryRef owner = scripts.FindFunction(function.name).library;
@@ -210,7 +212,9 @@ bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>*
   Budget budget = BudgetWith(ctx, {.growth = static_cast<int64_t>(body.size())});
   const auto take = [&](const Cost& cost) {
     Spend(ctx.budget, cost);
-    if (budget.Take(cost)) return true;
+    const bool fits = budget.Take(cost);
+    if (!fits || cost.work > lua::Interpreter::kLoadBudget) NoteOverBudget(ctx);
+    if (fits) return true;
     *error = kOverBudget;
     return false;
   };
@@ -250,6 +254,7 @@ void FunctionRestore(Context& ctx) {
   if (!body) {
     return ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
   }
+  if (BudgetWith(ctx, {}).reduced()) return RefuseOverBudget(ctx);
   std::string error;
   std::vector<LibraryRef> restored;
   if (!ReadLibraries(ctx, *body, &restored, &error)) return ctx.reply.Error(error);

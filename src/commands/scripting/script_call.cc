@@ -13,10 +13,10 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/runaways.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/lua/interpreter.h"
-#include "commands/scripting/runaways.h"
 #include "commands/scripting/script_host.h"
 #include "keyspace/write_checksum.h"
 
@@ -298,7 +298,8 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
                                                     .repeats_program = repeats},
                                                    host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
-  if (applied && result.stop == lua::Stop::kBudget)
+  const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
+  if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
     NoteRunaway(ctx.keyspace.records(), ctx.db.access());
   budget.set_work_left(limit - result.work - result.setup_work - CopyWork(program.text.size()));
   if (result.compiled && !target.replicated && target.script != nullptr) {

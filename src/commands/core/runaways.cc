@@ -1,10 +1,11 @@
-#include "commands/scripting/runaways.h"
+#include "commands/core/runaways.h"
 
 #include <cstdint>
 #include <string>
 #include <utility>
 
 #include "base/coding.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 
 namespace kiwi::commands {
@@ -23,6 +24,10 @@ uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
 }
 
 }  // namespace
+
+bool CountsAllRunaways(const keyspace::AccessContext& access) {
+  return access.log_index != 0 && access.feature_level >= keyspace::kLevelOfVersion12;
+}
 
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access) {
   std::string text;

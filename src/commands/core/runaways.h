@@ -1,0 +1,28 @@
+// Limits the damage of a faulty command, transaction or script that arrives many times.
+//
+// A runaway is a call that uses up its budget, which takes seconds. One log entry may hold
+// thousands of them, and a node can neither checkpoint nor stop within an entry. So after a few
+// runaways, the rest of their entry gets a reduced budget (Budget::ForEntry). Cheap writes still
+// fit, and the others get BUSY, as they would in Redis. A script cannot be stopped without leaving
+// partial writes, so it does not start at all.
+//
+// Only the applier may call these functions.
+#pragma once
+
+#include <string_view>
+
+#include "keyspace/keyspace.h"
+
+namespace kiwi::commands {
+
+inline constexpr std::string_view kAfterRunaways =
+    "BUSY The command was not run, because several commands just before it exceeded their limit";
+
+// Returns false for an entry of a feature level at which the rule covers only scripts.
+bool CountsAllRunaways(const keyspace::AccessContext& access);
+// Counts a runaway of the entry that is being applied.
+void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access);
+// Returns true if the entry that is being applied has had too many runaways.
+bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access);
+
+}  // namespace kiwi::commands
