@@ -5,6 +5,7 @@
 
 #include "base/fields.h"
 #include "base/hash.h"
+#include "base/memory_usage.h"
 #include "base/text.h"
 #include "keyspace/memory.h"
 
@@ -113,7 +114,9 @@ void ScriptStore::Remember(const ScriptRef& script, uint64_t as_of) {
   if (Find(script->sha).script != nullptr) return;
   WriterLock lock(mu_);
   if (as_of < flushed_index_) return;
-  if (remembered_ >= kRememberedMax || remembered_bytes_ > kRememberedBytesMax) ForgetRemembered();
+  static const uint64_t bytes_max =
+      std::min<uint64_t>(kRememberedBytesMax, memory::LimitBytes() / 64);
+  if (remembered_ >= kRememberedMax || remembered_bytes_ > bytes_max) ForgetRemembered();
   Insert(script);
   ++remembered_;
   remembered_bytes_ += BytesOfProgram(*script);

@@ -118,7 +118,9 @@ constexpr Setting kAll[] = {
     {&KeyspaceOptions::apply_growth_limit,
      Bytes("storage.apply-growth-limit", {}, kFromField, 0, kApplyLimitMax, kMutable,
            "Bytes of values that one script, transaction or command may add beyond its arguments; "
-           "0: maxmemory but at least 64mb, or 512mb without maxmemory. Equal on all nodes.")},
+           "0: maxmemory but at least 64mb, or 512mb without maxmemory. Any other value also "
+           "limits the Lua heap, but not below 16mb. In a container of up to 4gb, the default is "
+           "about a sixteenth of the container. Equal on all nodes.")},
 };
 
 }  // namespace rows

@@ -69,6 +69,7 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/memory_account.h"
 #include "base/runtime/future.h"
 #include "base/scheduler/priority.h"
 #include "base/scheduler/priority_channel.h"
@@ -136,9 +137,11 @@ struct Request {
   bool reported = false;       // The statistics have counted this WATCH or MULTI.
   bool tracked = false;        // CLIENT TRACKING applies to the keys that this request reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
-  bool on_replica = false;     // See Placement::on_replica.
-  bool looked_up = false;      // PeerLookups has asked the other nodes.
-  int db = 0;                  // The session's database at execution.
+  bool lacks_room = false;  // The node's account has refused the request, so it must not be logged.
+  uint16_t room_waits = 0;  // How often the request has waited for the account.
+  bool on_replica = false;  // See Placement::on_replica.
+  bool looked_up = false;   // PeerLookups has asked the other nodes.
+  int db = 0;               // The session's database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
   // The transaction of an EXEC request. It is kept until the batch ends, because deferred replies
@@ -360,6 +363,13 @@ struct Pass {
     bool incomplete = false;  // A script of the pass may add more than was reserved.
   };
   Reservation reservation;
+  // The pass's share of the node's account, in bytes (write_estimate.h).
+  struct Room {
+    uint64_t estimated = 0;
+    uint64_t unapplied = 0;
+    memory::Reservation held{memory::Use::kWrites};  // Empty while `estimated` is small.
+  };
+  Room room;
   LapTimer timer;
   // Delays the reply to a write until the blocked clients that it woke are served, so that the
   // writer's next command sees the popped elements gone, as in Redis. Points to the writer's batch,

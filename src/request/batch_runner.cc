@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "clients/pubsub/pubsub.h"
@@ -308,7 +309,12 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
   if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
   if (needs_memory) {
     if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
-    if (request.out_of_memory) return path_.recorder.Reject(batch, request, kOutOfMemoryError);
+    if (request.out_of_memory)
+      return path_.recorder.Reject(batch, request,
+                                   request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError);
+  } else if (!request.command->Is(commands::kBlocking)) {
+    if (const std::optional<Step> step = path_.memory.ReserveRoom(batch, request)) return *step;
+    if (request.lacks_room) return path_.recorder.Reject(batch, request, memory::kNoRoomError);
   }
   if (const std::optional<Step> step = BeginUpload(batch, request)) return *step;
   return batch.LogWrite(request);
@@ -350,7 +356,7 @@ Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   const commands::Args inner = args.subspan(commands::kOnceArgs);
   commands::LoggedOnce logged{.resp_version = request.resp_version};
   if (request.out_of_memory) {
-    logged.refusal = kOutOfMemoryError;
+    logged.refusal = request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError;
   } else if (commands::CommandTable::Get().Find(inner)->Is(commands::kScript)) {
     if (const std::optional<Step> step = path_.scripts.PrepareInner(batch, request, inner))
       return *step;

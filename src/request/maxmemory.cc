@@ -1,6 +1,7 @@
 #include "request/maxmemory.h"
 
 #include <algorithm>
+#include <chrono>
 #include <limits>
 #include <map>
 #include <string_view>
@@ -9,6 +10,7 @@
 
 #include "base/clock.h"
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "keyspace/event_rules.h"
 #include "keyspace/feature_level.h"
@@ -18,6 +20,7 @@
 #include "request/command_kind.h"
 #include "request/once.h"
 #include "request/thread_state.h"
+#include "request/write_estimate.h"
 
 namespace kiwi::request {
 
@@ -320,10 +323,25 @@ constexpr uint64_t kBoundSlackBytesMin = 256 << 20;
 
 uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
 
-uint64_t TextBytes(Args args) {
-  uint64_t bytes = 0;
-  for (const std::string_view arg : args) bytes += arg.size();
-  return bytes;
+// A pass takes this much without asking the account, so small writes never wait for large ones.
+constexpr uint64_t kUnreservedBytesMax = 256 << 10;
+constexpr auto kRoomWait = std::chrono::milliseconds(5);
+constexpr uint16_t kRoomWaitsMax = 1000;
+
+// Returns true for a write that only stores a few short arguments, which needs no estimate.
+bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes) {
+  return text_bytes <= kSmallValueBytes && args.size() <= kFewArguments &&
+         command.Is(commands::kFast | commands::kCheap) && command.spec->excess == nullptr &&
+         !command.Is(commands::kScript | commands::kTransaction) && command.spec->name != "append";
+}
+
+// Returns true if a write of `bytes` should wait for those in flight. Together they leave most of
+// the account to requests that cannot wait.
+bool AwaitsOtherWrites(uint64_t bytes) {
+  memory::Account& account = memory::Account::OfProcess();
+  const uint64_t others = account.reserved(memory::Use::kWrites);
+  return others != 0 && bytes <= account.Capacity() + others &&
+         2 * (others + bytes) > account.Available();
 }
 
 // Returns true for RENAME, MOVE, SWAPDB and others that may give a value another name.
@@ -356,10 +374,61 @@ uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
 }  // namespace
 
 std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
+  const Args args = batch.ArgsOf(request);
+  const uint64_t text_bytes = request.is_exec() ? batch.session().multi.bytes() : TextBytes(args);
+  if (const std::optional<Step> step = ReserveGrowth(batch, request, text_bytes)) return step;
+  if (IsPlainWrite(*request.command, args, text_bytes)) {
+    batch.pass.room.unapplied += text_bytes;
+    return std::nullopt;
+  }
+  if (request.out_of_memory && request.command->Is(commands::kDenyOom)) return std::nullopt;
+  return ReserveRoom(batch, request);
+}
+
+std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
+  const Args args = batch.ArgsOf(request);
+  if (IsPlainWrite(*request.command, args, TextBytes(args))) return std::nullopt;
+  Pass::Room& room = batch.pass.room;
+  WriteEstimate estimate(keyspace_, node_->ReadTime().now_ms, room.unapplied);
+  const auto add = [&estimate](const QueuedCommands::Queued& queued) {
+    return !queued.is_write() || estimate.Add(*queued.command, queued.Args(), queued.db);
+  };
+  if (request.is_exec() ? !std::ranges::all_of(batch.session().multi.queue.commands(), add)
+                        : !estimate.Add(*request.command, args, request.db)) {
+    if (!batch.has_pending_writes()) Release(batch);
+    return batch.MoveToWorker();
+  }
+  const uint64_t bytes = estimate.known_bytes() + estimate.possible_bytes();
+  const bool small = room.estimated + bytes <= kUnreservedBytesMax;
+  if (!small && request.room_waits < kRoomWaitsMax && AwaitsOtherWrites(bytes) &&
+      !*node_->runtime().stopping() && !batch.session().closed()) {
+    if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
+    ++request.room_waits;
+    Release(batch);
+    return batch.Park(runtime::Future<Status>(), node_->runtime().After(kRoomWait));
+  }
+  if (small || room.held.TryResize(room.estimated + bytes)) {
+    room.estimated += bytes;
+    room.unapplied = estimate.unapplied_bytes();
+    // SCRIPT LOAD adds memory although Redis allows it above maxmemory.
+    request.lacks_room = request.command->full_name == "script|load" &&
+                         pressure_->Admit(bytes) == memory::Pressure::Verdict::kRefuse;
+    return std::nullopt;
+  }
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  // A short script still runs, as it does above maxmemory, because it may only remove data.
+  request.out_of_memory = true;
+  request.lacks_room =
+      estimate.known_bytes() > kUnreservedBytesMax || request.command->Is(commands::kDenyOom);
+  return std::nullopt;
+}
+
+// The part of Reserve that enforces maxmemory and heeds memory pressure.
+inline std::optional<Step> MemoryLimiter::ReserveGrowth(Batch& batch, Request& request,
+                                                        uint64_t text_bytes) {
   using Verdict = memory::Pressure::Verdict;
   request.out_of_memory = false;
-  const Verdict verdict = pressure_->Admit(request.is_exec() ? batch.session().multi.bytes()
-                                                             : TextBytes(batch.ArgsOf(request)));
+  const Verdict verdict = pressure_->Admit(text_bytes);
   if (verdict != Verdict::kAdmit) [[unlikely]]
     return WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait);
   if (limit_bytes() == 0) return std::nullopt;
@@ -580,6 +649,9 @@ void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
 }
 
 void MemoryLimiter::Release(Batch& batch) {
+  Pass::Room& room = batch.pass.room;
+  room.unapplied = 0;
+  if (std::exchange(room.estimated, 0) != 0) room.held.Resize(0);
   const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
   if (reservation.taken != 0) budget_.Return(reservation.taken);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;

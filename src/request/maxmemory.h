@@ -186,6 +186,9 @@ class MemoryLimiter {
   // Reserves memory on the leader for a follower's write; return it to budget(). Returns false if
   // it does not fit now, and then starts to evict if the policy allows that. Does not block.
   bool ReserveForwarded(uint64_t bytes);
+  // The part of Reserve that draws on the node's account. Call it for the writes to which maxmemory
+  // does not apply. If it sets `request.lacks_room`, reject the request with memory::kNoRoomError.
+  std::optional<Step> ReserveRoom(Batch& batch, Request& request);
   // Reserves the memory that a script is expected to add beyond its arguments. `bytes` may be
   // kUnknownGrowth. If the reservation fails, the script still runs, but later writes in the same
   // pipeline wait until it has been applied.
@@ -214,6 +217,7 @@ class MemoryLimiter {
     bool depends_on_keys = false;
   };
 
+  std::optional<Step> ReserveGrowth(Batch& batch, Request& request, uint64_t text_bytes);
   Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
   Growth EstimateQueue(const QueuedCommands& queue, bool read_keys) const;
   uint64_t GrowthNow(const commands::Command& command, commands::Args args, int db_index) const;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
@@ -225,6 +226,7 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
 
 Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& target) {
   if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
+  if (request.lacks_room) return recorder_->Reject(batch, request, memory::kNoRoomError);
   if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target)) return *step;
   return batch.LogWrite(request);
 }

@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/runaways.h"
@@ -169,9 +170,12 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
 
   if (std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory)) {
     if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
-    if (request.out_of_memory && queue.has_deny_oom())
-      return recorder_->Reject(batch, request, kOutOfMemoryError);
+  } else if (const std::optional<Step> step = memory_->ReserveRoom(batch, request)) {
+    return *step;
   }
+  if (request.lacks_room) return recorder_->Reject(batch, request, memory::kNoRoomError);
+  if (request.out_of_memory && queue.has_deny_oom())
+    return recorder_->Reject(batch, request, kOutOfMemoryError);
   if (const std::optional<Step> step = scripts_->PrepareQueued(batch, request)) return *step;
   return Log(batch, request);
 }

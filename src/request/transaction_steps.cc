@@ -39,11 +39,9 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
   commands::TransactionEstimate estimate(keyspace, access);
   for (const TransactionStep& step : steps) {
     if (step.write != nullptr && !estimate.Add(*step.write, step.args, step.db)) {
-      if (!commands::CountsAllRunaways(access)) return TransactionVerdict::kOverBudget;
-      if (commands::FollowsRunaways(keyspace.records(), access))
-        return TransactionVerdict::kAfterRunaways;
-      commands::NoteRunaway(keyspace.records(), access);
-      return TransactionVerdict::kOverBudget;
+      return commands::Budget::ForEntry(keyspace, access).reduced()
+                 ? TransactionVerdict::kAfterRunaways
+                 : TransactionVerdict::kOverBudget;
     }
   }
   return TransactionVerdict::kRun;

@@ -31,7 +31,7 @@ struct TransactionStep {
 enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget, kAfterRunaways };
 
 // Decides whether the transaction runs. The decision depends only on its log record and the keys.
-// A transaction that is over its budget counts as a runaway (commands/core/runaways.h).
+// A refusal that took much work counts as a runaway (commands/core/runaways.h).
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const keyspace::AccessContext& access,
                                     const raft::Watches& watches,
@@ -45,7 +45,7 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
 template <typename Visit>
 void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                     uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {
-  commands::Budget budget = commands::Budget::ForEntry(keyspace, access);
+  commands::Budget budget(keyspace);
   uint64_t ordinal = 0;  // The step's position in the log record.
   for (size_t i = 0; i < steps.size(); ++i) {
     const TransactionStep& step = steps[i];
@@ -64,7 +64,7 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     if (!visit(i, run_write)) return;
     if (step.logged) ++ordinal;
   }
-  if (budget.overdrawn() && commands::CountsAllRunaways(access))
+  if (budget.work_left() < 0 && commands::CountsAllRunaways(access))
     commands::NoteRunaway(keyspace.records(), access);
 }
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <optional>
 #include <string>
 
@@ -67,6 +68,16 @@ std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions&
   return defaults;
 }
 
+// Writes stop at 90 % of the container, so one unit must fit into the rest. The setting is
+// replicated, and rounding lets similar containers agree on it.
+void AddGrowthLimit(std::vector<config::DerivedDefault>* defaults) {
+  constexpr uint64_t kContainerBytesMax = uint64_t{4} << 30;
+  const std::optional<uint64_t> limit = memory::CgroupLimitBytes();
+  if (limit && *limit <= kContainerBytesMax)
+    defaults->push_back(
+        {"storage.apply-growth-limit", std::to_string(std::bit_floor(*limit / 16 * 4 / 3))});
+}
+
 }  // namespace
 
 // The remaining third is for the log, the clients' buffers and the allocator's slack.
@@ -78,10 +89,11 @@ uint64_t CacheMaxmemory(uint64_t limit_bytes, bool holds_checkpoint) {
 std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config::Value> values,
                                                          config::IsConfigured configured) {
   datadir::DataDirOptions disk = config::ReadValues(datadir::DataDirRows, values);
-  if (values[config::IndexOf("runtime.container")].number == 0)
-    return CacheDefaults(disk, values, configured);
-  if (!configured("dir")) disk.dir = ".";
+  const bool is_image = values[config::IndexOf("runtime.container")].number != 0;
+  if (is_image && !configured("dir")) disk.dir = ".";
   std::vector<config::DerivedDefault> defaults = CacheDefaults(disk, values, configured);
+  AddGrowthLimit(&defaults);
+  if (!is_image) return defaults;
   defaults.push_back({"dir", "."});
   defaults.push_back({"bind", "* -::*"});
   if (values[config::IndexOf("raft.port")].number != 0) return defaults;

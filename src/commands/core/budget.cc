@@ -8,6 +8,7 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/key_access.h"
 #include "commands/core/runaways.h"
+#include "keyspace/json/path.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/type.h"
@@ -302,20 +303,26 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     return true;
   }
   const Db db(keyspace_, static_cast<int>(db_index), access_);
-  // A reduced budget must not end an ordinary transaction halfway, so assume the worst case.
-  if (budget_.reduced() && CostFunctionOf(command) == MeteredCost &&
-      (command.Is(kScript) || !budget_.Take({.work = CostOfKeys(command, args, db).work}))) {
+  // An admitted transaction gets the full budget, so that it does not end halfway. After runaways,
+  // refuse the likely ones in advance, and all that could be one if that has not ended the series.
+  if (budget_.reduced() &&
+      (command.Is(kScript) ||
+       (command.spec->group == Group::kJson && args.size() > 2 && !json::IsPlainPath(args[2])) ||
+       FollowsRunaways(keyspace_.records(), access_, /*times=*/2))) {
     return false;
   }
+  const bool worked = !budget_.reduced() && budget_.work_left() < Budget(keyspace_).work_left() / 2;
   // Each estimate measures growth from the key's size before the transaction, so estimates for the
   // same key overlap. Count only the largest one.
-  return TakeEstimates(command, args, db, budget_, [&](Cost cost) {
+  const bool fits = TakeEstimates(command, args, db, budget_, [&](Cost cost) {
     if (cost.growth == 0) return cost;
     int64_t& counted = growth_by_target_[{db_index, cost.target}];
     cost.growth = std::max<int64_t>(cost.growth - counted, 0);
     counted += cost.growth;
     return cost;
   });
+  if (!fits && worked && CountsAllRunaways(access_)) NoteRunaway(keyspace_.records(), access_);
+  return fits;
 }
 
 uint64_t GrowthOfStringTo(uint64_t end, Args args, const Db* db) {

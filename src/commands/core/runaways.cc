@@ -36,8 +36,9 @@ void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& acce
   records.Set(kRunawaysRecord, std::move(text));
 }
 
-bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access) {
-  return CountRunaways(records, access.log_index) >= kRunawaysPerEntryMax;
+bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
+                     unsigned times) {
+  return CountRunaways(records, access.log_index) >= times * kRunawaysPerEntryMax;
 }
 
 }  // namespace kiwi::commands

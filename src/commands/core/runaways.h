@@ -4,7 +4,7 @@
 // thousands of them, and a node can neither checkpoint nor stop within an entry. So after a few
 // runaways, the rest of their entry gets a reduced budget (Budget::ForEntry). Cheap writes still
 // fit, and the others get BUSY, as they would in Redis. A script cannot be stopped without leaving
-// partial writes, so it does not start at all.
+// partial writes, so it does not start at all, and a transaction is judged before it starts.
 //
 // Only the applier may call these functions.
 #pragma once
@@ -22,7 +22,8 @@ inline constexpr std::string_view kAfterRunaways =
 bool CountsAllRunaways(const keyspace::AccessContext& access);
 // Counts a runaway of the entry that is being applied.
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access);
-// Returns true if the entry that is being applied has had too many runaways.
-bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access);
+// Returns true if the entry that is being applied has had too many runaways, `times` over.
+bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
+                     unsigned times = 1);
 
 }  // namespace kiwi::commands

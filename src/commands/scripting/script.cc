@@ -24,9 +24,11 @@ void ScriptLoad(Context& ctx) {
   {
     const lua::InterpreterLease interpreter(lua::InterpreterLease::For::kApply);
     int64_t work = 0;
-    const std::string error = interpreter->Load(
-        {.id = loaded->id, .text = loaded->text, .hash_seed = ctx.keyspace.hash_seed()}, nullptr,
-        &work);
+    const std::string error = interpreter->Load({.id = loaded->id,
+                                                 .text = loaded->text,
+                                                 .hash_seed = ctx.keyspace.hash_seed(),
+                                                 .heap_bytes_max = ScriptHeapBytesMax(ctx)},
+                                                nullptr, &work);
     Spend(ctx.budget, {.work = work});
     if (!error.empty()) return ctx.reply.Error(error);
   }

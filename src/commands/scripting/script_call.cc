@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "base/thresholds.h"
@@ -18,6 +19,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_host.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/write_checksum.h"
 
 namespace kiwi::commands {
@@ -244,7 +246,9 @@ bool FindScriptKeys(Args args, std::vector<int>* positions) {
 class GrowthMeter {
  public:
   GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
-    if (ctx.session == nullptr && ctx.keyspace.Get(&keyspace::KeyspaceOptions::maxmemory) != 0)
+    if (ctx.session == nullptr &&
+        (ctx.keyspace.Get(&keyspace::KeyspaceOptions::maxmemory) != 0 ||
+         ctx.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0))
       expected_bytes_ = ctx.keyspace.memory_bytes() + GrowthOfArgs(ctx.args.subspan(1));
   }
   ~GrowthMeter() {
@@ -254,6 +258,9 @@ class GrowthMeter {
   }
   GrowthMeter(const GrowthMeter&) = delete;
   GrowthMeter& operator=(const GrowthMeter&) = delete;
+
+  // Keeps the last measurement, because a refused call says nothing about the next one.
+  void Discard() { expected_bytes_ = 0; }
 
  private:
   const Context& ctx_;
@@ -282,21 +289,25 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const int64_t limit = budget.work_left();
   const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
   const size_t begin = ctx.reply.buffer().size();
-  const GrowthMeter meter(ctx, target.program->habits.get());
+  memory::Reservation room(memory::Use::kReads);
   const lua::Program program{.id = target.program->id,
                              .text = target.program->text,
                              .library = target.script == nullptr,
-                             .hash_seed = ctx.keyspace.hash_seed()};
+                             .hash_seed = ctx.keyspace.hash_seed(),
+                             .heap_bytes_max = ScriptHeapBytesMax(ctx),
+                             .room = applied ? nullptr : &room};
   const bool repeats =
       ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
-  const lua::CallResult result = interpreter->Call(program,
-                                                   {.name = target.name,
-                                                    .keys = ctx.args.subspan(3, key_count),
-                                                    .args = ctx.args.subspan(3 + key_count),
-                                                    .seed = ctx.seed,
-                                                    .budget = work,
-                                                    .repeats_program = repeats},
-                                                   host, ctx.reply);
+  const lua::CallResult result = interpreter->Call(
+      program,
+      {.name = target.name,
+       .keys = ctx.args.subspan(3, key_count),
+       .args = ctx.args.subspan(3 + key_count),
+       .seed = ctx.seed,
+       .budget = work,
+       .repeats_program = repeats,
+       .portable_numbers = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12},
+      host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
@@ -361,10 +372,14 @@ void RunScript(Context& ctx) {
                    .run = ctx.script},
                   watched);
   const size_t begin = ctx.reply.buffer().size();
+  GrowthMeter meter(ctx, target.program->habits.get());
   if (RunProgram(ctx, target, key_count, host)) {
     ctx.reply.buffer().resize(begin);
     ctx.script->end = ScriptRun::End::kSlow;
   }
+  if (name.admission.out_of_memory &&
+      std::string_view(ctx.reply.buffer()).substr(begin).starts_with('-'))
+    meter.Discard();
   if (ctx.script != nullptr && ctx.script->end == ScriptRun::End::kAnswered) host.WriteLog();
 }
 
@@ -509,6 +524,14 @@ std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logge
   logged[0] = kLoggedScript;
   logged[1] = logged_name;
   return logged;
+}
+
+size_t ScriptHeapBytesMax(const Context& ctx) {
+  constexpr size_t kBytesMin = 16 << 20;
+  const int64_t limit = ctx.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
+  if (limit == 0 || ctx.db.access().feature_level < keyspace::kLevelOfVersion12)
+    return lua::Heap::kBytes;
+  return std::clamp(static_cast<size_t>(limit), kBytesMin, lua::Heap::kBytes);
 }
 
 Family EvalCommands() { return {Group::kScripting, kEvalCommands}; }

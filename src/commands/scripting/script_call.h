@@ -76,6 +76,9 @@ struct ScriptRun {
   bool deterministic = true;  // It has called no command that a logged script must not call.
 };
 
+// Returns the limit of the Lua heap for a call, in bytes. It follows apply-growth-limit.
+size_t ScriptHeapBytesMax(const Context& ctx);
+
 // Returns the stripes of the keys that the call declares.
 keyspace::StripeSet NamedStripes(Args args);
 

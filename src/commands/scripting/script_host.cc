@@ -20,6 +20,7 @@
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 #include "keyspace/write_checksum.h"
 
@@ -41,6 +42,14 @@ bool IsDeterministic(const Command& command) {
 // Returns true if every node must run the command, so that the script has to go through the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
+}
+
+// Returns true if the command has kDenyOom at the entry's feature level.
+bool AddsMemory(const Command& command, const keyspace::AccessContext& access) {
+  constexpr std::string_view kSinceVersion12[] = {"json.numincrby", "json.nummultby", "ft.aliasadd",
+                                                  "ft.aliasupdate"};
+  return command.Is(kDenyOom) && (access.feature_level >= keyspace::kLevelOfVersion12 ||
+                                  std::ranges::count(kSinceVersion12, command.spec->name) == 0);
 }
 
 // Returns true for an INFO that asks for the section with the versions. Scripts read them to choose
@@ -127,7 +136,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
     return std::string(admission.write_error);
   // Fail with OOM only before the script's first write. Failing later would leave partial writes,
   // which cannot be undone.
-  if (command.Is(kDenyOom) && admission.out_of_memory && !has_written_ &&
+  if (admission.out_of_memory && AddsMemory(command, ctx_.db.access()) && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
   }
@@ -231,7 +240,7 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
   const keyspace::AccessContext& access = ctx_.db.access();
   // Charge PUBLISH for memory growth too, because a message stays in memory until all subscribers
   // have read it.
-  if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
+  if (AddsMemory(command, access) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
       return reply.Error(kOverBudget);

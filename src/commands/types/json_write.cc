@@ -560,6 +560,13 @@ uint64_t GrowthOfJsonValues(Args args, const keyspace::Db* db) {
   return GrowthAtPath(args[1], args[2], args.subspan(kFirst), db, meter);
 }
 
+// A short integer may become a double.
+uint64_t GrowthOfJsonNumbers(Args args, const keyspace::Db* db) {
+  constexpr std::string_view kWidest[] = {"1.234567e300"};
+  json::Meter meter = MeterForEstimate();
+  return GrowthAtPath(args[1], args[2], kWidest, db, meter);
+}
+
 uint64_t GrowthOfJsonMset(Args args, const keyspace::Db* db) {
   uint64_t total = 0;
   json::Meter meter = MeterForEstimate();
@@ -590,6 +597,8 @@ constexpr CommandSpec JsonWriteSpec(std::string_view name, Handler handler, int 
 
 constexpr CommandTraits kJsonChanges = {.cost = CostOfMovingDocument};
 constexpr CommandTraits kJsonAdds = {.growth = GrowthOfJsonValues<3>, .cost = CostOfMovingDocument};
+constexpr CommandTraits kJsonComputes = {.growth = GrowthOfJsonNumbers,
+                                         .cost = CostOfMovingDocument};
 constexpr CommandTraits kJsonDeletes = {.events = {'d', "json.del", EventRule::kRemoves},
                                         .cost = CostOfMovingDocument};
 
@@ -613,10 +622,10 @@ constexpr CommandSpec kJsonWriteCommands[] = {
                   kJsonChanges),
     JsonWriteSpec("json.toggle", HandleJsonWrite<JsonToggle>, 3, 0, "key path",
                   "Negates the booleans at a path.", kJsonChanges),
-    JsonWriteSpec("json.numincrby", HandleJsonWrite<JsonArithmetic<false>>, 4, 0, "key path value",
-                  "Adds to the numbers at a path.", kJsonChanges),
-    JsonWriteSpec("json.nummultby", HandleJsonWrite<JsonArithmetic<true>>, 4, 0, "key path value",
-                  "Multiplies the numbers at a path.", kJsonChanges),
+    JsonWriteSpec("json.numincrby", HandleJsonWrite<JsonArithmetic<false>>, 4, kDenyOom,
+                  "key path value", "Adds to the numbers at a path.", kJsonComputes),
+    JsonWriteSpec("json.nummultby", HandleJsonWrite<JsonArithmetic<true>>, 4, kDenyOom,
+                  "key path value", "Multiplies the numbers at a path.", kJsonComputes),
     JsonWriteSpec("json.strappend", HandleJsonWrite<JsonStrappend>, -3, kDenyOom,
                   "key [path] value", "Appends a JSON string to the strings at a path.", kJsonAdds),
     JsonWriteSpec("json.arrappend", HandleJsonWrite<JsonArrappend>, -4, kDenyOom,

@@ -123,3 +123,8 @@ def test_special_replies_with_control_characters_agree_with_valkey(start_node, r
 @pytest.mark.suite("commands")
 def test_many_programs_agree_with_valkey(start_node, reference, seed):
     compare(start_node, reference, random_programs(seed, count=30_000), finished_min=1500)
+
+
+def test_tonumber_knows_no_binary_prefix_with_any_c_library(client):
+    script = "return {tonumber('0b1', 2) or -1, tonumber('11', 2), tonumber('0b1', 16)}"
+    assert client.command("EVAL", script, 0) == [-1, 3, 177]

@@ -189,3 +189,30 @@ def test_a_pipeline_of_runaway_scripts_is_cut_short(start_cluster):
     assert last == 1 or last.startswith("BUSY")
     assert client.pipeline([("GET", "runs"), innocent]) == [b"%d" % (ran + 1), 1]
     wait_equal(cluster.servers)
+
+
+ENDLESS_PATH = ("JSON.DEL", "deep", "$" + "..[?@" * 8 + ".x" + "]" * 8)
+RUNAWAYS = {
+    "json": lambda i: [ENDLESS_PATH],
+    "once": lambda i: [("ONCE", f"receipt{i}", 60, *ENDLESS_PATH)],
+    "multi": lambda i: [("MULTI",), ENDLESS_PATH, ("EXEC",)],
+    "sort": lambda i: [("SORT", "ids", "BY", "p*", "ALPHA", "STORE", "target")]}
+
+
+@pytest.mark.parametrize("kind, level", [*[(kind, 3) for kind in RUNAWAYS], ("json", 2)])
+def test_a_pipeline_of_runaway_commands_is_cut_short(start_node, kind, level):
+    node = start_node({"storage.apply-work-limit": 100_000, "raft.feature-level-max": level})
+    client = node.client()
+    client.pipeline([("JSON.SET", "deep", "$", "[" * 100 + "1" + "]" * 100), ("RPUSH", "ids", *[1] * 50),
+                     ("SET", "p1", "x" * 20_000)])
+    cheap = [("JSON.SET", "cheap", "$", 1), ("MULTI",), ("JSON.NUMINCRBY", "cheap", "$", 1), ("EXEC",)]
+    replies = client.pipeline([call for i in range(20) for call in RUNAWAYS[kind](i)] + cheap)
+    ran = str(replies).count(REFUSED)
+    assert ran + str(replies).count("BUSY") == 20
+    assert ran == 20 if level == 2 else 3 <= ran < 10
+    assert replies[-1] == [b"[2]"]
+    assert len(client.command("KEYS", "receipt*")) == (ran if kind == "once" else 0)
+    digest = client.command("DEBUG", "DIGEST")
+    node.kill()
+    node.start()
+    assert node.command("DEBUG", "DIGEST") == digest

@@ -26,8 +26,8 @@ constexpr size_t kRangeBytes = Heap::kBytes + 2 * kGuardBytes;
 // addresses of blocks.
 constexpr size_t kStateBytes = 1536;
 static_assert(sizeof(HeapState) <= kStateBytes);
-// Restore returns any touched memory beyond this size to the operating system.
-constexpr size_t kKeptBytes = 4 << 20;
+// A script may use this much without a reservation. It is a multiple of all page sizes.
+constexpr size_t kSmallHeapBytes = 256 << 10;
 
 constexpr size_t kStep = 16;
 constexpr size_t kSmallMax = 1024;
@@ -104,6 +104,22 @@ char* MapAligned() {
 
 }  // namespace
 
+void HeapState::Limit(size_t bytes, memory::Reservation* reservation) {
+  bytes_max = std::min(bytes, Heap::kBytes);
+  room = reservation;
+  bytes_allowed = room != nullptr ? std::min(bytes_max, kSmallHeapBytes) : bytes_max;
+}
+
+bool HeapState::Reserve(size_t bytes) {
+  if (bytes > bytes_max) return false;
+  if (!room->TryResize(2 * uint64_t{bytes})) {  // The heap and one buffer.
+    stop = Stop::kNoRoom;
+    return false;
+  }
+  bytes_allowed = bytes;
+  return true;
+}
+
 void* HeapState::Take(size_t size) {
   const size_t size_class = ClassOf(size);
   if (size_class >= kClasses) return nullptr;
@@ -119,7 +135,7 @@ void* HeapState::Take(size_t size) {
     used += bytes;
     return Scribble(Expose(block, size, bytes), size);
   }
-  if (bytes > static_cast<size_t>(end - top)) return nullptr;
+  if (!Allows(static_cast<size_t>(top - reinterpret_cast<char*>(this)) + bytes)) return nullptr;
   char* const block = top;
   top += bytes;
   high = std::max(high, top);
@@ -168,7 +184,7 @@ Heap::Heap() {
   base_ = range + kGuardBytes;
   state_ = new (base_) HeapState;
   state_->high = state_->top = base_ + kStateBytes;
-  state_->end = base_ + kBytes;
+  state_->Limit(kBytes, nullptr);
 }
 
 Heap::~Heap() {
@@ -186,11 +202,13 @@ std::string Heap::TakeImage() const {
   return {base_, static_cast<size_t>(state_->top - base_)};
 }
 
+void Heap::Trim() {
+  const size_t kept = std::max(kSmallHeapBytes, std::bit_floor(state_->bytes_max / 64));
+  if (peak_bytes() > kept) madvise(base_ + kept, kBytes - kept, MADV_DONTNEED);
+}
+
 void Heap::Restore(const std::string& image) {
   Unpoison();
-  if (state_->high > base_ + kKeptBytes) {
-    madvise(base_ + kKeptBytes, kBytes - kKeptBytes, MADV_DONTNEED);
-  }
   std::memcpy(base_, image.data(), image.size());
 }
 

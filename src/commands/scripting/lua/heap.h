@@ -13,6 +13,8 @@
 #include <cstdint>
 #include <string>
 
+#include "base/memory_account.h"
+
 namespace kiwi::lua {
 
 // The reason for stopping a script. Unlike a Lua error, a stop cannot be caught by the script.
@@ -21,14 +23,17 @@ enum class Stop : uint8_t {
   kBudget,     // The work budget is used up.
   kKilled,     // By SCRIPT KILL or FUNCTION KILL.
   kAbandoned,  // The host will run the script again, for example through the log.
+  kNoRoom,     // The node's account has refused memory to a script that is not logged.
 };
 
 // The allocator's state. Stored at the start of the range, and so part of each image.
 struct HeapState {
   static constexpr size_t kClasses = 160;
 
-  char* top = nullptr;  // start of the unallocated space
-  char* end = nullptr;
+  char* top = nullptr;       // start of the unallocated space
+  size_t bytes_max = 0;      // limit of the heap, and of each buffer outside it
+  size_t bytes_allowed = 0;  // the part of bytes_max that needs no further reservation
+  memory::Reservation* room = nullptr;
   char* high = nullptr;  // highest `top` since the image was restored
   int64_t budget = 0;    // remaining work, in VM instructions
   size_t used = 0;       // bytes in use
@@ -37,6 +42,12 @@ struct HeapState {
   int instruction_work = 1;  // the price of each VM instruction
   void* run = nullptr;       // the current call's Run (runtime.h)
   std::array<void*, kClasses> free = {};
+
+  // Sets the limit for a call. `reservation` grows with the call, and is null if it is logged.
+  void Limit(size_t bytes, memory::Reservation* reservation);
+  // Returns true if the heap, or a buffer outside it, may grow to `bytes`. May set `stop`.
+  bool Allows(size_t bytes) { return bytes <= bytes_allowed || Reserve(bytes); }
+  bool Reserve(size_t bytes);
 
   // Implements lua_Alloc.
   static void* Allocate(void* state, void* block, size_t old_size, size_t new_size);
@@ -47,7 +58,7 @@ struct HeapState {
 // Owns the address range of one interpreter. Not thread-safe.
 class Heap {
  public:
-  // memory limit per script; must be the same on all nodes
+  // highest memory limit per script; must be the same on all nodes
   static constexpr size_t kBytes = size_t{256} << 20;
 
   // Reserves the range, with inaccessible pages on both sides.
@@ -64,6 +75,8 @@ class Heap {
 
   std::string TakeImage() const;
   void Restore(const std::string& image);
+  // Returns most of a large heap to the operating system. Call Restore before the next use.
+  void Trim();
 
  private:
   // Makes the freed blocks accessible again under AddressSanitizer.

@@ -121,9 +121,17 @@ std::string ErrorText(lua_State* L, std::string_view script) {
 }
 
 std::string StopText(Stop stop, bool function) {
+  if (stop == Stop::kNoRoom) return std::string(memory::kNoRoomError);
   if (stop == Stop::kBudget) return "ERR Script exceeded the limit of time or memory for one call";
   return function ? "ERR Script killed by user with FUNCTION KILL."
                   : "ERR Script killed by user with SCRIPT KILL.";
+}
+
+// Returns an upper bound for the heap that PushStrings takes.
+size_t HeapBytesOf(Args strings) {
+  size_t bytes = 0;
+  for (const std::string_view text : strings) bytes += text.size() + text.size() / 4 + 96;
+  return bytes;
 }
 
 void PushStrings(lua_State* L, Args strings) {
@@ -236,6 +244,7 @@ std::string Interpreter::Compile(const Program& program, int64_t budget,
   heap_.Restore(fresh_);
   HeapState& heap = heap_.state();
   heap.budget = budget;
+  heap.Limit(program.heap_bytes_max, program.room);
   // Changing the hash seed is safe here: it affects only long strings, and the fresh image contains
   // none.
   heap.hash_seed = program.hash_seed;
@@ -277,6 +286,7 @@ std::string Interpreter::Compile(const Program& program, int64_t budget,
     }
   });
   *work += budget - heap.budget;
+  if (heap.stop == Stop::kNoRoom) return std::string(memory::kNoRoomError);
   if (heap.stop != Stop::kNone) return "ERR FUNCTION LOAD timeout";
   heap.run = nullptr;
   heap.budget = 0;
@@ -297,17 +307,24 @@ std::string Interpreter::Load(const Program& program, std::vector<Function>* fun
   int64_t uncounted = 0;
   if (work == nullptr) work = &uncounted;
   std::string error = Compile(program, has_room ? kReloadBudget : kLoadBudget, functions, work);
+  if (error.empty() && program.library && functions->empty()) error = "ERR No functions registered";
+  std::string image = error.empty() ? heap_.TakeImage() : std::string();
+  heap_.Trim();
   if (!error.empty()) return error;
-  if (program.library && functions->empty()) return "ERR No functions registered";
-  images_.push_front({.key = KeyOf(program), .bytes = heap_.TakeImage(), .load_work = *work});
+  images_.push_front({.key = KeyOf(program), .bytes = std::move(image), .load_work = *work});
   by_key_[KeyOf(program)] = images_.begin();
   cached_bytes_ += images_.front().bytes.size();
-  while (images_.size() > kImagesMax || (cached_bytes_ > kImageBytesMax && images_.size() > 1)) {
+  DropImages(program, 1);
+  return {};
+}
+
+void Interpreter::DropImages(const Program& program, size_t kept_min) {
+  const size_t bytes_max = std::min(kImageBytesMax, program.heap_bytes_max / 8);
+  while (images_.size() > kImagesMax || (cached_bytes_ > bytes_max && images_.size() > kept_min)) {
     cached_bytes_ -= images_.back().bytes.size();
     by_key_.erase(images_.back().key);
     images_.pop_back();
   }
-  return {};
 }
 
 const Interpreter::Image* Interpreter::Find(const Program& program, std::string* error,
@@ -334,7 +351,11 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   heap_.Restore(image->bytes);
   HeapState& heap = heap_.state();
   heap.budget = call.budget;
-  Run run{.host = &host, .random_state = Random(call.seed).Next()};
+  heap.Limit(program.heap_bytes_max + HeapBytesOf(call.keys) + HeapBytesOf(call.args),
+             program.room);
+  Run run{.host = &host,
+          .random_state = Random(call.seed).Next(),
+          .portable_numbers = call.portable_numbers};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
   const bool finished = RunProtected(L_, [&](lua_State* L) {
@@ -363,6 +384,8 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
       .setup_work = SetupWork(call, image->load_work, image->bytes.size()),
       .heap_bytes = heap_.peak_bytes()};
   heap.run = nullptr;
+  heap_.Trim();
+  if (program.room != nullptr) DropImages(program, 0);  // Each worker has a cache of its own.
   if (result.stop != Stop::kNone) {
     reply.buffer().resize(begin);
     if (result.stop != Stop::kAbandoned) {

@@ -33,6 +33,12 @@ struct Program {
   // The seed for hashing long strings, which determines their order in tables. Must be the same on
   // all nodes.
   uint64_t hash_seed = 0;
+  // The limit of the heap, to which a call adds room for its arguments. Must be the same on all
+  // nodes.
+  size_t heap_bytes_max = Heap::kBytes;
+  // If set, grows with the heap, and a refusal ends the call with OOM. Must be null for logged
+  // calls.
+  memory::Reservation* room = nullptr;
 };
 
 struct ScriptCall {
@@ -43,6 +49,8 @@ struct ScriptCall {
   int64_t budget = 0;  // in instructions of the virtual machine
   // Whether the transaction's previous call ran this program. Must be the same on all nodes.
   bool repeats_program = false;
+  // False for old log entries, in which tonumber leaves the prefix 0b to the C library.
+  bool portable_numbers = true;
 };
 
 struct CallResult {
@@ -87,8 +95,10 @@ class Interpreter {
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
-  using ImageKey = std::tuple<uint64_t, uint64_t>;
-  static ImageKey KeyOf(const Program& program) { return {program.id, program.hash_seed}; }
+  using ImageKey = std::tuple<uint64_t, uint64_t, size_t>;
+  static ImageKey KeyOf(const Program& program) {
+    return {program.id, program.hash_seed, program.heap_bytes_max};
+  }
   struct Image {
     ImageKey key;
     std::string bytes;
@@ -100,6 +110,8 @@ class Interpreter {
   // Returns the program's image, and loads the program if necessary. If that fails, returns null,
   // and sets *error and *work as Load does.
   const Image* Find(const Program& program, std::string* error, int64_t* work);
+  // Drops the least recently used images that exceed the limits, but keeps `kept_min` of them.
+  void DropImages(const Program& program, size_t kept_min);
   std::string Compile(const Program& program, int64_t budget, std::vector<Function>* functions,
                       int64_t* work);
 

@@ -97,6 +97,8 @@ void Encoder::String(std::string_view text) {
           text_.push_back(c);
           break;
         }
+        // At the highest limit, only Value checks, which keeps the results of older entries.
+        if (text_.size() <= Heap::kBytes) CheckBuffer(L_, text_.size());
         text_.append("\\u00");
         text_.push_back(static_cast<char>('0' + c / 16));
         text_.push_back("0123456789abcdef"[c % 16]);
@@ -188,7 +190,7 @@ void Encoder::Table(int depth) {
 
 void Encoder::Value(int depth) {
   Charge(L_, 4);
-  if (text_.size() > Heap::kBytes) luaL_error(L_, "not enough memory");
+  CheckBuffer(L_, text_.size());
   switch (lua_type(L_, -1)) {
     case LUA_TSTRING:
       return String(StringAt(L_, -1));

@@ -106,7 +106,7 @@ size_t CountEntries(lua_State* L, bool* array) {
 // Packs the value on the top of the stack, and removes it.
 void MsgpackPack(lua_State* L, std::string* out, int depth) {
   Charge(L, 4);
-  if (out->size() > Heap::kBytes) luaL_error(L, "not enough memory");
+  CheckBuffer(L, out->size());
   luaL_checkstack(L, 4, "in function pack");
   switch (lua_type(L, -1)) {
     case LUA_TSTRING:

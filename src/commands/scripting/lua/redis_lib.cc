@@ -3,6 +3,7 @@
 #include <array>
 #include <cmath>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/build.h"
@@ -94,19 +95,18 @@ int CallCommand(lua_State* L, bool raise) {
     RaiseStop(L);
   }
   constexpr size_t kKeptReplyBytes = 1 << 20;
-  const size_t reply_bytes = t_call.reply.size();
-  // If the budget is used up, the Charge below ends the script, so free the reply first.
-  if (HeapOf(L).budget < 0) std::string().swap(t_call.reply);
-  Charge(L, 150 + static_cast<int64_t>(reply_bytes / 16));
-  if (const std::string_view error = resp::ErrorOf(t_call.reply); !error.empty()) {
+  std::string large;  // Frees a large reply even if an error ends the script.
+  const std::string& reply =
+      t_call.reply.capacity() > kKeptReplyBytes ? large = std::move(t_call.reply) : t_call.reply;
+  Charge(L, 150 + static_cast<int64_t>(reply.size() / 16));
+  if (const std::string_view error = resp::ErrorOf(reply); !error.empty()) {
     Fail(L, raise, error);
     lua_pushboolean(L, 1);
     lua_setfield(L, -2, "ignore_error_stats_update");
     return 1;
   }
   lua_settop(L, 0);
-  PushReply(L, t_call.reply);
-  if (t_call.reply.capacity() > kKeptReplyBytes) std::string().swap(t_call.reply);
+  PushReply(L, reply);
   return 1;
 }
 
@@ -169,13 +169,15 @@ int Log(lua_State* L) {
   // Charge heavily for log lines, so that a script that logs in a loop cannot fill the disk.
   constexpr int64_t kLineWork = 2000;
   constexpr int64_t kByteWork = 16;
+  constexpr size_t kLineBytesMax = 16 << 10;  // Redis cuts lines at 1 KB.
   Charge(L, kLineWork);
   std::string text;
   for (int i = 2; i <= count; ++i) {
     if (!lua_isstring(L, i)) continue;
     Charge(L, kByteWork * static_cast<int64_t>(StringAt(L, i).size() + 1));
+    if (text.size() == kLineBytesMax) continue;
     if (!text.empty()) text.push_back(' ');
-    text.append(StringAt(L, i));
+    text.append(StringAt(L, i).substr(0, kLineBytesMax - text.size()));
   }
   if (Host* const host = RunOf(L).host; host != nullptr) host->Log(static_cast<int>(level), text);
   return 0;

@@ -165,7 +165,7 @@ class ValueWriter {
     constexpr size_t kValueBytes = 8;
     Charge(L_, kValueWork + static_cast<int64_t>(bytes / 16));
     bytes_ += kValueBytes + bytes;
-    if (bytes_ > Heap::kBytes) RaiseStop(L_);
+    if (!HeapOf(L_).Allows(bytes_)) RaiseStop(L_);
   }
   void Table();
   bool SpecialTable();

@@ -37,6 +37,7 @@ struct Run {
   std::vector<Function>* registers = nullptr;  // collects a library's functions while it is loading
   uint32_t hooks = 0;                          // number of times that the count hook has run
   size_t held_bytes = 0;                       // total size of all HeldBuffers
+  bool portable_numbers = true;                // see ScriptCall
 };
 
 inline HeapState& HeapOf(lua_State* L) {
@@ -46,13 +47,18 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
+// Raises an error unless a buffer outside the Lua heap may have `bytes`.
+inline void CheckBuffer(lua_State* L, size_t bytes) {
+  if (!HeapOf(L).Allows(bytes)) luaL_error(L, "not enough memory");
+}
+
 // Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it
 // calls back into the script. Such calls can nest, so the constructor raises an error if all held
-// buffers together exceed Heap::kBytes.
+// buffers together exceed the limit of the heap.
 class HeldBuffer {
  public:
   HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {
-    if (before_ + buffer.size() > Heap::kBytes) luaL_error(L, "not enough memory");
+    CheckBuffer(L, before_ + buffer.size());
     run_.held_bytes += buffer.size();
   }
   ~HeldBuffer() { run_.held_bytes = before_; }

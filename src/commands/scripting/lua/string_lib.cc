@@ -442,7 +442,7 @@ int FormatString(lua_State* L) {
       Charge(L, kNumberTextWork + bytes / 2);
       // Digits beyond the precision of a double need arithmetic on long integers.
       if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Charge(L, 4 * bytes);
-      if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
+      CheckBuffer(L, out.size());
     }
     format.remove_prefix(1);
   }
@@ -581,7 +581,7 @@ void AppendExpanded(lua_State* L, const PatternMatch& match, std::string_view su
                     size_t end, std::string* out) {
   const std::string_view text = StringAt(L, 3);
   Charge(L, static_cast<int64_t>(text.size() / 2));
-  for (size_t i = 0; i < text.size() && out->size() <= Heap::kBytes; ++i) {
+  for (size_t i = 0; i < text.size() && HeapOf(L).Allows(out->size()); ++i) {
     if (text[i] != '%') {
       out->push_back(text[i]);
       continue;
@@ -647,7 +647,7 @@ int Replace(lua_State* L) {
       const size_t before = out.size();
       AppendReplacement(L, type, match, subject, at, end, &out);
       Charge(L, static_cast<int64_t>((out.size() - before) / 16));
-      if (out.size() > Heap::kBytes) luaL_error(L, "not enough memory");
+      CheckBuffer(L, out.size());
     }
     if (found && end > at) {
       at = end;
@@ -675,6 +675,7 @@ int Repeat(lua_State* L) {
   if (static_cast<size_t>(count) > Heap::kBytes / text.size()) luaL_error(L, "not enough memory");
   Charge(L, static_cast<int64_t>(text.size()) * count / 16);
   const size_t size = text.size() * static_cast<size_t>(count);
+  CheckBuffer(L, size);
   std::string out(text);
   out.reserve(size);
   while (out.size() < size) out.append(out, 0, size - out.size());

@@ -142,7 +142,7 @@ int StructPack(lua_State* L) {
   const auto next_number = [&] { return CanonicalNumber(luaL_checknumber(L, ++argument)); };
   for (Format::Option option; format.Next(&option);) {
     Charge(L, 4);
-    if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
+    CheckBuffer(L, out.size());
     out.append(format.Padding(option, out.size()), '\0');
     switch (option.kind) {
       case 'b':

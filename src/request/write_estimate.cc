@@ -1,0 +1,165 @@
+#include "request/write_estimate.h"
+
+#include <algorithm>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "base/memory_account.h"
+#include "base/memory_usage.h"
+#include "base/thresholds.h"
+#include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/once_call.h"
+#include "commands/scripting/script_call.h"
+#include "keyspace/json/path.h"
+#include "keyspace/types/type.h"
+#include "request/thread_state.h"
+#include "request/upload.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+
+namespace {
+
+// An argument is copied into a record and into an entry, and a replay needs a view of it. An upload
+// has only a few pieces in flight.
+uint64_t LoggedBytes(const Command& command, Args args) {
+  const size_t copied_max = commands::TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
+  uint64_t bytes = 0;
+  for (const std::string_view arg : args) bytes += std::min(arg.size(), copied_max) + sizeof(arg);
+  return 2 * bytes;
+}
+
+// Among the writes that extend a value, returns true for SETRANGE, SETBIT and BITFIELD.
+bool HasPadding(const Command& command) {
+  return command.spec->excess != nullptr && command.spec->excess != commands::NoCost;
+}
+
+bool SearchesJson(const Command& command, Args args) {
+  return command.spec->group == commands::Group::kJson && args.size() > 2 &&
+         !json::IsPlainPath(args[2]);
+}
+
+}  // namespace
+
+WriteEstimate::WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes)
+    : keyspace_(*keyspace),
+      access_{.now_ms = now_ms},
+      growth_limit_(static_cast<uint64_t>(commands::Budget(*keyspace).growth_left())),
+      unapplied_(unapplied_bytes) {}
+
+uint64_t WriteEstimate::possible_bytes() const {
+  if (keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return 0;
+  // Few writes take all that they may, so a guess must not crowd out other requests.
+  static const uint64_t share_min = memory::LimitBytes() / 32;
+  const uint64_t bytes = std::min(possible_, 2 * growth_limit_);
+  if (bytes <= share_min) return bytes;
+  return std::clamp(memory::Account::OfProcess().Capacity() / 4, share_min, bytes);
+}
+
+bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
+  const commands::CommandSpec& spec = *command.spec;
+  const uint64_t text_bytes = TextBytes(args);
+  if (command.Is(commands::Special::kOnce)) {
+    known_ += 2 * text_bytes;  // ONCE takes no uploads.
+    const auto inner = commands::FindWrappable(args.subspan(commands::kOnceArgs));
+    return !inner || Add(inner->command, inner->args, db_index);
+  }
+  known_ += LoggedBytes(command, args);
+  unapplied_ += text_bytes;
+  if (spec.group == commands::Group::kScripting) {
+    known_ += text_bytes + commands::GrowthOfArgs(args);  // In a value, and in the Lua heap.
+    if (command.Is(commands::kScript)) AddScript(args);
+    return true;
+  }
+
+  const bool grows =
+      command.Is(commands::kDenyOom) && spec.events.rule != commands::EventRule::kMoves;
+  const uint64_t growth = grows ? GrowthOf(command, args, nullptr) : 0;
+  const bool derives = growth == commands::kUnknownGrowth || SearchesJson(command, args);
+  const bool pads = HasPadding(command) && growth > kShortGrowth;
+  const bool appends = keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0 &&
+                       (spec.name == "append" || (spec.group == commands::Group::kJson && grows &&
+                                                  !json::IsRootPath(args[2])));
+  if (!derives && !pads) {
+    // RESTORE and JSON decode a value before they store it. The budget ends a larger one early.
+    const bool decodes = growth > commands::GrowthOfArgs(args);
+    known_ += decodes ? 2 * std::min(growth, growth_limit_ + 32 * text_bytes) : growth;
+    unapplied_ = std::max(unapplied_, std::min(growth, known_));
+    if (!appends) return true;
+  }
+  const keyspace::StripeLock lock(keyspace_, commands::CommandTable::Stripes(command, args),
+                                  keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
+  if (!lock.held()) return false;
+  if (db_index >= keyspace_.databases()) return true;
+  const keyspace::Db db(keyspace_, db_index, access_);
+  derives ? AddDerived(command, args, db) : AddExtension(command, args, db);
+  return true;
+}
+
+// Expects a script to add as much as its last call did.
+void WriteEstimate::AddScript(Args args) {
+  if (keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
+  const auto program = commands::FindScript(args, keyspace_.scripts()).program;
+  possible_ +=
+      std::min<uint64_t>(2 * growth_limit_, program ? program->habits->extra_bytes.load() : 0);
+}
+
+// A string or document that outgrows its allocation is copied to a new one.
+void WriteEstimate::AddExtension(const Command& command, Args args, const keyspace::Db& db) {
+  uint64_t added = unapplied_;
+  if (HasPadding(command)) {
+    added = static_cast<uint64_t>(command.spec->excess(command, args, db).growth);
+    if (added == 0 || added > growth_limit_) return;  // The string stays as long as it is.
+    unapplied_ = std::max(unapplied_, added);
+  }
+  const keyspace::Object* const object = db.FindNoTouch(args[1]);
+  const bool exists =
+      object != nullptr && object->has_body() &&
+      (object->type() == keyspace::Type::kString || object->type() == keyspace::Type::kJson);
+  const uint64_t length = exists ? object->body()->size() : 0;
+  const bool fits = exists && length + added + kSmallValueBytes <= object->memory_bytes();
+  const uint64_t bytes = (fits ? 0 : length) + (HasPadding(command) ? added : 0);
+  uint64_t& counted = extended_[std::to_string(db.index()).append(" ").append(args[1])];
+  known_ += bytes - std::min(bytes, counted);
+  counted = std::max(counted, bytes);
+}
+
+// Adds a write that computes its result from values. The growth functions of JSON and SORT take as
+// long as the commands, so their estimates follow from the sizes of the values instead.
+void WriteEstimate::AddDerived(const Command& command, Args args, const keyspace::Db& db) {
+  constexpr uint64_t kJsonCopies = 7;     // The patched document, and what GrantPasses allows.
+  constexpr uint64_t kBytesPerItem = 96;  // A match of a path, or an element that is sorted.
+  uint64_t bytes = 0;
+  if (command.spec->group == commands::Group::kJson) {
+    std::vector<int> keys;
+    commands::CommandTable::KeyPositions(command, args, &keys);
+    for (const int i : keys) {
+      const keyspace::Object* const object = db.FindNoTouch(args[static_cast<size_t>(i)]);
+      if (object != nullptr) bytes = std::max<uint64_t>(bytes, object->memory_bytes());
+    }
+    known_ += kJsonCopies * (bytes + TextBytes(args));
+    possible_ +=
+        std::min((bytes + unapplied_) * (kBytesPerItem + TextBytes(args)), 2 * growth_limit_);
+    return;
+  }
+  if (command.spec->unnamed_keys_option == nullptr) {
+    bytes = GrowthOf(command, args, &db);
+  } else {
+    const keyspace::Object* const object = db.FindNoTouch(args[1]);
+    if (object != nullptr && RowOf(object->type()).cursor != nullptr)
+      bytes = 2 * object->memory_bytes() + kBytesPerItem * WalkElements(*object).size;
+    if (std::ranges::any_of(
+            args, [](std::string_view arg) { return commands::EqualsIgnoreCase(arg, "get"); }))
+      possible_ += std::min((bytes + unapplied_) / kBytesPerItem * args.size() * kSmallValueBytes,
+                            2 * growth_limit_);
+  }
+  known_ += bytes;
+  possible_ += unapplied_ - std::min(unapplied_, bytes);
+  unapplied_ = std::max(unapplied_, bytes);
+}
+
+}  // namespace kiwi::request
