@@ -1,12 +1,16 @@
 #include "request/applier.h"
 
 #include <algorithm>
+#include <chrono>
 #include <optional>
+#include <thread>
 #include <utility>
 
 #include "base/clock.h"
 #include "base/fields.h"
 #include "base/log.h"
+#include "base/memory_usage.h"
+#include "base/process.h"
 #include "base/trace.h"
 #include "clients/pubsub/pubsub.h"
 #include "commands/acl/users.h"
@@ -166,6 +170,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
       WritePlantedKey();
     progress_.marked = envelope.stripes;
   }
+  if (local.empty()) ReturnFreedMemory();
   watch_.BeginEntry(entry);
   const Status status = ApplyRecords(records, local);
   watch_.EndEntry();
@@ -180,6 +185,25 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
   return status;
+}
+
+// A write was admitted when the memory of earlier ones had gone back to the kernel. A replay lacks
+// those pauses, so in a small container it purges whenever the size of the data has changed much.
+void Applier::ReturnFreedMemory() {
+  constexpr int kWaitMsMax = 100;
+  if (keyspace_->Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
+  static const uint64_t limit = memory::LimitBytes();
+  const uint64_t bytes = keyspace_->memory_bytes();
+  if (std::max(bytes, data_bytes_at_purge_) - std::min(bytes, data_bytes_at_purge_) < limit / 64)
+    return;
+  if (memory::ResidentBytes() > limit / 2) {
+    for (int ms = 0; ms < kWaitMsMax && keyspace_->pending_frees() != 0; ++ms) {
+      if (may_block_ == MayBlock::kNo) return;
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    }
+    ReleaseFreeMemory();
+  }
+  data_bytes_at_purge_ = bytes;
 }
 
 // Writes the key for PlantDivergence. If the write would block and this thread must not, it is

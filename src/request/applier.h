@@ -148,6 +148,7 @@ class Applier final : public raft::StateMachine {
     return (stripes.bits() & ~progress_.marked) == 0;
   }
   void AdvanceClock(const raft::EntryTime& time);
+  void ReturnFreedMemory();
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
   // Applies a proposal of this node. Returns false if the thread would have to block and must not.
   bool ApplyOwn(ApplyPosition& position, raft::Proposal* proposal);
@@ -226,6 +227,7 @@ class Applier final : public raft::StateMachine {
   Progress progress_;
   EventAppender events_{keyspace_};
   std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;
+  uint64_t data_bytes_at_purge_ = 0;
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
   keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;

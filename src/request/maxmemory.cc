@@ -410,9 +410,11 @@ std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
   if (small || room.held.TryResize(room.estimated + bytes)) {
     room.estimated += bytes;
     room.unapplied = estimate.unapplied_bytes();
+    // Growth brings the next sample forward, even if the arguments are short.
+    const memory::Pressure::Verdict verdict = pressure_->Admit(estimate.known_bytes() / 4);
     // SCRIPT LOAD adds memory although Redis allows it above maxmemory.
-    request.lacks_room = request.command->full_name == "script|load" &&
-                         pressure_->Admit(bytes) == memory::Pressure::Verdict::kRefuse;
+    request.lacks_room = verdict == memory::Pressure::Verdict::kRefuse &&
+                         request.command->full_name == "script|load";
     return std::nullopt;
   }
   if (batch.has_pending_writes()) return Step::kEndPass;

@@ -104,8 +104,8 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
 void WriteEstimate::AddScript(Args args) {
   if (keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
   const auto program = commands::FindScript(args, keyspace_.scripts()).program;
-  possible_ +=
-      std::min<uint64_t>(2 * growth_limit_, program ? program->habits->extra_bytes.load() : 0);
+  const uint64_t extra = program != nullptr ? program->habits->extra_bytes.load() : 0;
+  (extra == commands::kUnknownGrowth ? possible_ : known_) += std::min(extra, 2 * growth_limit_);
 }
 
 // A string or document that outgrows its allocation is copied to a new one.

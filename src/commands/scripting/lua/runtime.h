@@ -47,9 +47,12 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
-// Raises an error unless a buffer outside the Lua heap may have `bytes`.
+// Raises an error unless a buffer outside the Lua heap may have `bytes`. Under a lowered limit, the
+// buffer and its later copy must fit beside the live objects.
 inline void CheckBuffer(lua_State* L, size_t bytes) {
-  if (!HeapOf(L).Allows(bytes)) luaL_error(L, "not enough memory");
+  HeapState& heap = HeapOf(L);
+  if (!heap.Allows(heap.bytes_max < Heap::kBytes ? heap.used + 2 * bytes : bytes))
+    luaL_error(L, "not enough memory");
 }
 
 // Accounts for a buffer that a library function, such as gsub, keeps outside the Lua heap while it
