@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/memory_account.h"
 #include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
@@ -23,6 +24,7 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
 #include "request/internal_write.h"
@@ -31,6 +33,7 @@
 #include "search/aggregate/plan.h"
 #include "search/language/request.h"
 #include "search/language/schema.h"
+#include "search/node/background.h"
 #include "search/node/catalog.h"
 #include "search/node/deletion.h"
 #include "search/node/replies.h"
@@ -80,6 +83,14 @@ void AwaitDefinitions(const Context& ctx) {
 // Runs kIndexCommand, and replies with its result.
 void ChangeDefinition(Context& ctx, const std::vector<std::string>& change) {
   const std::vector<std::string_view> args(change.begin(), change.end());
+  memory::Reservation room(memory::Use::kDefinitions);
+  // Only a detached call may be refused here. Any other is being applied.
+  if (const bool adds = args.size() > 2 && !args[2].empty();
+      adds && ctx.detached != nullptr &&
+      !room.TryResize(
+          std::max(search::DefinitionBytes(args[2]), search::kLastingReservationBytesMin))) {
+    return ctx.reply.Error(memory::kNoRoomError);
+  }
   if (ctx.detached != nullptr)
     return void(ctx.reply.buffer() += ctx.server->keyspace->Write(0, args));
   if (ctx.keyspace.slots().sharded())
@@ -406,6 +417,18 @@ void FtInfo(Context& ctx) {
 // A millisecond of work, which also moves a script that searches off a net loop.
 Cost CostOfSearch(const Command&, Args, const keyspace::Db&) { return {.work = 200'000}; }
 
+uint64_t GrowthOfDefinition(Args args, const keyspace::Db*) {
+  return search::DefinitionBytes(args);
+}
+
+Cost CostOfDefinition(const Command& command, Args args, const keyspace::Db& db) {
+  Cost cost = CostOfSearch(command, args, db);
+  if (db.access().feature_level < keyspace::kLevelOfVersion12) return cost;
+  cost.growth = static_cast<int64_t>(search::DefinitionBytes(args));
+  cost.target = args[1];
+  return cost;
+}
+
 constexpr CommandTraits kQueryTraits = {
     .detached = true, .determinism = Determinism::kNever, .cost = CostOfSearch};
 constexpr CommandTraits kDefinitionTraits = {.detached = true, .cost = CostOfSearch};
@@ -446,7 +469,7 @@ constexpr CommandSpec kSearchCommands[] = {
           "VECTOR) [option...])...",
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Creates a search index over hashes or JSON documents."},
-         kDefinitionTraits),
+         {.growth = GrowthOfDefinition, .detached = true, .cost = CostOfDefinition}),
     Spec("ft.cursor", FtCursor, -4, kReadOnly | kAllStripes, kNoKeys,
          {"(READ | DEL) index cursor [COUNT count]", "8.0.0",
           "O(N) where N is the size of the reply",

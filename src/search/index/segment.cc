@@ -473,6 +473,25 @@ size_t ShrinkFieldIndex(FieldIndex& index) {
          ShrinkVector(index.floats);
 }
 
+// Estimates the peak of the memory that a FieldBuilder takes for one value.
+size_t BuildBytesOfValue(const Field& field, std::string_view value) {
+  constexpr size_t kEntryBytes = 96;  // For a term with one occurrence, or for a number.
+  size_t entries = 1;
+  size_t copies = 2;
+  if (field.type == FieldType::kTag) {
+    entries += static_cast<size_t>(std::ranges::count(value, field.separator));
+    copies = 6;
+  } else if (field.type == FieldType::kText) {
+    bool in_word = false;
+    for (const char c : value) {
+      const bool was_in_word = std::exchange(in_word, IsWordByte(c) || c == '\\');
+      entries += was_in_word && !in_word ? 1 : 0;
+    }
+    copies = field.sortable ? 7 : 4;
+  }
+  return entries * kEntryBytes + copies * value.size();
+}
+
 }  // namespace
 
 size_t Strings::LowerBound(std::string_view text) const {
@@ -519,6 +538,18 @@ Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
     KIWI_RETURN_IF_ERROR(stop.status());
   }
   return std::move(segment).Finish(schema, std::move(dues), stop);
+}
+
+size_t Segment::BuildBytes(const Schema& schema, std::span<const Document> documents) {
+  size_t bytes = schema.fields.size() * (sizeof(FieldBuilder) + 2 * sizeof(FieldIndex) +
+                                         documents.size() * sizeof(double));
+  for (const Document& document : documents) {
+    bytes += sizeof(Document) + 2 * document.key.size();
+    document.ForEachValue([&](size_t field, std::string_view value) {
+      bytes += BuildBytesOfValue(schema.fields[field], value);
+    });
+  }
+  return bytes;
 }
 
 Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,

@@ -27,9 +27,6 @@
 namespace kiwi::search {
 namespace {
 
-// A parsed path takes up to 60 times the size of its text, and maxmemory does not count it.
-constexpr size_t kPathsBytesMax = size_t{32} << 10;
-
 constexpr size_t kPrefixesMax = 1'024;
 constexpr size_t kStopwordsMax = 8'192;
 

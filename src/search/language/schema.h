@@ -23,6 +23,8 @@ inline constexpr size_t kFieldsMax = 256;
 inline constexpr size_t kDimensionsMax = 32'768;
 inline constexpr size_t kEfRuntimeMax = 1'000'000;
 inline constexpr size_t kDefinitionBytesMax = size_t{256} << 10;
+// A parsed path takes up to 60 times the size of its text.
+inline constexpr size_t kPathsBytesMax = size_t{32} << 10;
 
 enum class FieldType : uint8_t { kTag, kNumeric, kGeo, kText, kVector };
 enum class VectorType : uint8_t { kFloat32, kFloat64, kFloat16, kBfloat16, kInt8, kUint8 };

@@ -1,10 +1,9 @@
 #include "search/node/background.h"
 
-#include <algorithm>
+#include <cstddef>
 #include <utility>
 
 #include "base/log.h"
-#include "base/memory_usage.h"
 #include "base/process.h"
 
 namespace kiwi::search {
@@ -23,13 +22,12 @@ void WakeForRound(runtime::Service& thread, std::function<runtime::Duration()> r
     KIWI_LOG(kWarn, "search indexes are not maintained error=\"{}\"", started.message());
 }
 
-bool MachineHasRoom(uint64_t bytes) {
-  constexpr uint64_t kReserveBytesMax = uint64_t{256} << 20;
-  const std::optional<uint64_t> group = memory::CgroupLimitBytes();
-  const uint64_t total = std::min(memory::PhysicalBytes(), group.value_or(UINT64_MAX));
-  const uint64_t needed = bytes + std::min(total / 10, kReserveBytesMax);
-  return memory::AvailableBytes().value_or(UINT64_MAX) >= needed &&
-         (!group || memory::PrivateBytes() + needed <= *group);
+uint64_t LastingRoomBytes() {
+  memory::Account& account = memory::Account::OfProcess();
+  uint64_t bytes = account.Capacity();
+  for (size_t use = 0; use < memory::kUseNames.size(); ++use)
+    bytes += account.reserved(static_cast<memory::Use>(use));
+  return bytes;
 }
 
 }  // namespace kiwi::search

@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <functional>
 
+#include "base/memory_account.h"
 #include "base/runtime/service.h"
 
 namespace kiwi::search {
@@ -12,8 +13,12 @@ namespace kiwi::search {
 // necessary. If that fails, call this again later.
 void WakeForRound(runtime::Service& thread, std::function<runtime::Duration()> round);
 
-// Returns true if the machine and the control group have `bytes` to spare, beyond a reserve. Reads
-// files of the kernel.
-bool MachineHasRoom(uint64_t bytes);
+// The least reservation for memory that stays allocated afterwards. The account's pool for small
+// reservations would admit such memory without end.
+inline constexpr uint64_t kLastingReservationBytesMin = 2 * memory::Account::kSmallBytes;
+
+// Returns the most that the account could offer once all reservations have ended, in bytes.
+// Thread-safe.
+uint64_t LastingRoomBytes();
 
 }  // namespace kiwi::search

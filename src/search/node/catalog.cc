@@ -8,6 +8,7 @@
 #include "base/fields.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "commands/core/args.h"
 #include "commands/shared_state.h"
 #include "storage/fs/filesystem.h"
 
@@ -31,6 +32,27 @@ Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text) {
   const auto args = Decode<std::vector<std::string_view>>(text);
   if (!args) return Status(StatusCode::kCorruption, "malformed bytes");
   return ParseSchema(*args);
+}
+
+uint64_t DefinitionBytes(std::span<const std::string_view> args) {
+  constexpr uint64_t kIndexBytes = 2048;
+  constexpr uint64_t kArgumentBytes = 96;
+  constexpr uint64_t kCopies = 3;  // The record, and two forms of a stop word.
+  constexpr uint64_t kBytesPerPathByte = 64;
+  uint64_t bytes = kIndexBytes;
+  uint64_t path_bytes = 0;
+  bool on_json = false;
+  for (const std::string_view arg : args) {
+    bytes += kArgumentBytes + kCopies * arg.size();
+    on_json |= commands::EqualsIgnoreCase(arg, "json");
+    if (on_json && arg.find_first_of(".[") != std::string_view::npos) path_bytes += arg.size();
+  }
+  return bytes + kBytesPerPathByte * std::min<uint64_t>(path_bytes, kPathsBytesMax);
+}
+
+uint64_t DefinitionBytes(std::string_view text) {
+  const auto args = Decode<std::vector<std::string_view>>(text);
+  return args ? DefinitionBytes(*args) : text.size();
 }
 
 Catalog::Catalog(keyspace::Keyspace* keyspace, std::string crash_path)
@@ -68,6 +90,7 @@ void Catalog::Update(std::string_view name) {
 Catalog::Entry Catalog::Open(std::string_view name, keyspace::Records::Text definition) {
   Entry entry{.definition = std::move(definition)};
   Result<std::shared_ptr<const Schema>> schema = DecodeDefinition(*entry.definition);
+  entry.definition_bytes = DefinitionBytes(*entry.definition);
   std::string why;
   if (!schema.ok()) {
     why = "its definition cannot be read: " + std::string(schema.status().message());
@@ -110,7 +133,9 @@ void Catalog::Publish() {
 
   Indexes enabled;
   Status disabled;
+  uint64_t definition_bytes = 0;
   for (const auto& [name, entry] : by_name_) {
+    definition_bytes += entry.definition_bytes;
     if (entry.disabled.ok()) {
       enabled.push_back(entry.index);
     } else {
@@ -120,6 +145,7 @@ void Catalog::Publish() {
   MutexLock lock(mu_);
   enabled_ = std::make_shared<const Indexes>(std::move(enabled));
   disabled_ = std::move(disabled);
+  definition_bytes_ = definition_bytes;
 }
 
 std::shared_ptr<Index> Catalog::Find(std::string_view name) const {
@@ -168,12 +194,23 @@ void Catalog::FreeDropped() {
   for (const std::shared_ptr<Index>& index : dropped) index->FreeDiscarded();
 }
 
+bool Catalog::MayEvict() const {
+  using keyspace::KeyspaceOptions;
+  return keyspace_.Get(&KeyspaceOptions::maxmemory) != 0 &&
+         static_cast<keyspace::EvictionPolicy>(keyspace_.Get(&KeyspaceOptions::maxmemory_policy)) !=
+             keyspace::EvictionPolicy::kNoEviction;
+}
+
 void Catalog::ChargeMemory() {
   MutexLock lock(mu_);
-  uint64_t bytes = 0;
+  uint64_t bytes = definition_bytes_;
   uint64_t settling_bytes = 0;
-  for (const std::shared_ptr<Index>& index : *enabled_)
-    (index->settling() ? settling_bytes : bytes) += index->bytes();
+  uint64_t spared_bytes = 0;  // An attempt to rebuild a failed index must not make writes fail.
+  for (const std::shared_ptr<Index>& index : *enabled_) {
+    const bool spared = index->failed() && !MayEvict();
+    (spared ? spared_bytes : index->settling() ? settling_bytes : bytes) += index->bytes();
+  }
+  bytes_ = bytes + settling_bytes + spared_bytes;
   // An index that had its place before the rebuild evicts nothing while it is larger than it will
   // be.
   if (const auto limit =

@@ -1,6 +1,7 @@
 // The search indexes of this node, which follow the definitions in the keyspace's records.
 #pragma once
 
+#include <atomic>
 #include <bitset>
 #include <cstddef>
 #include <cstdint>
@@ -8,6 +9,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -25,6 +27,11 @@ namespace kiwi::search {
 // These convert between a schema and the text of its record (docs/formats.md).
 std::string EncodeDefinition(const Schema& schema);
 Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text);
+
+// Estimates the memory of an empty index from the arguments of FT.CREATE, or from the text of its
+// record. The budget of logged commands depends on the result, so a change needs a feature level.
+uint64_t DefinitionBytes(std::span<const std::string_view> args);
+uint64_t DefinitionBytes(std::string_view text);
 
 using Indexes = std::vector<std::shared_ptr<Index>>;
 
@@ -57,8 +64,12 @@ class Catalog {
   Status disabled() const KIWI_EXCLUDES(mu_);
   // Frees the memory of the indexes that were dropped.
   void FreeDropped() KIWI_EXCLUDES(mu_);
-  // Tells the keyspace how much memory the indexes take.
+  // Tells the keyspace how much memory the indexes and their definitions take.
   void ChargeMemory() KIWI_EXCLUDES(mu_);
+  // Returns that memory as of the last ChargeMemory, including the rebuilds that it has spared.
+  uint64_t bytes() const { return bytes_; }
+  // Returns true if charging memory can make room for it.
+  bool MayEvict() const;
   Backlog& backlog() { return backlog_; }
   const std::string& crash_path() const { return crash_path_; }
 
@@ -67,6 +78,7 @@ class Catalog {
     keyspace::Records::Text definition;
     std::shared_ptr<Index> index;
     Status disabled = {};
+    uint64_t definition_bytes = 0;
   };
 
   Entry Open(std::string_view name, keyspace::Records::Text definition);
@@ -82,6 +94,7 @@ class Catalog {
   keyspace::Keyspace& keyspace_;
   const std::string crash_path_;
   Backlog backlog_;
+  std::atomic<uint64_t> bytes_{0};
 
   // The stripe locks guard these fields, as they guard the records.
   std::optional<std::string> crashed_;  // The index on which the last run crashed.
@@ -92,6 +105,7 @@ class Catalog {
 
   mutable Mutex mu_;
   std::shared_ptr<const Indexes> enabled_ KIWI_GUARDED_BY(mu_);
+  uint64_t definition_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   Indexes dropped_ KIWI_GUARDED_BY(mu_);
   Status disabled_ KIWI_GUARDED_BY(mu_);
 };

@@ -5,18 +5,29 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "keyspace/change.h"
+#include "search/node/background.h"
 
 namespace kiwi::search {
 namespace {
 
-constexpr uint64_t kBacklogBytesMax = uint64_t{64} << 20;
+// An index with a smaller queue is not the reason why the queues are full.
+constexpr uint64_t kSmallQueueBytes = 4096;
 constexpr size_t kErrorKeyBytesMax = 1024;
 
 uint64_t QueuedBytes(std::string_view key) {
   constexpr uint64_t kEntryBytes = 64;
   return kEntryBytes + key.size();
 }
+
+// The queues may overdraw the account, because a passing shortage must not cost an index.
+bool QueuesFit(uint64_t bytes) {
+  constexpr uint64_t kAlwaysFitBytes = uint64_t{2} << 20;
+  return bytes <= kAlwaysFitBytes || bytes <= LastingRoomBytes() / 4;
+}
+
+uint64_t RejectedBytes(std::string_view key) { return QueuedBytes(key) + QueuedBytes({}); }
 
 void RemoveEmptyParts(View* view) {
   std::erase_if(*view, [](const Part& part) { return part.live() == 0; });
@@ -70,7 +81,7 @@ Index::Watch::~Watch() {
 
 std::optional<std::vector<std::string>> Index::Watch::Take() {
   MutexLock lock(index_.mu_);
-  bytes_ = 0;
+  room_.Resize(0);
   return keys_ ? std::exchange(keys_, std::vector<std::string>()) : std::nullopt;
 }
 
@@ -85,35 +96,42 @@ Index::Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t ch
 
 bool Index::Queue(uint16_t slot, std::string_view key) {
   MutexLock lock(mu_);
+  changed_since_failure_ = true;
   for (Watch* const watch : watches_) {
-    watch->bytes_ += QueuedBytes(key);
-    if (watch->bytes_ > kBacklogBytesMax) watch->keys_.reset();
+    if (watch->keys_ && !watch->room_.TryGrow(QueuedBytes(key))) watch->keys_.reset();
     if (watch->keys_) watch->keys_->emplace_back(key);
   }
   const bool scanned =
       slot < scan_.slot || (slot == scan_.slot && ScanHasPassed(keyspace_, scan_.cursor, key));
   if (!scanned || queued_.contains(key)) return false;
-  if (backlog_.bytes > kBacklogBytesMax && !queued_.empty()) {
+  if (queue_room_.bytes() + QueuedBytes(key) > kSmallQueueBytes &&
+      !QueuesFit(backlog_.bytes + QueuedBytes(key))) {
     KIWI_LOG(kWarn,
              "building a search index again, because too many keys have changed index=\"{}\"",
              name_);
     Discard();
     return true;
   }
-  queued_.emplace(key);
+  Enqueue(key);
+  return false;
+}
+
+void Index::Enqueue(std::string_view key) {
+  if (!queued_.emplace(key).second) return;
+  queue_room_.Resize(queue_room_.bytes() + QueuedBytes(key));
   backlog_.bytes += QueuedBytes(key);
   ++backlog_.queued;
-  return false;
 }
 
 void Index::Restart() {
   MutexLock lock(mu_);
+  changed_since_failure_ = true;
   Discard();
 }
 
 void Index::NoteLoading() {
   MutexLock lock(mu_);
-  if (built_) return;
+  if (built_ || failed_) return;
   cause_ = Cause::kLoading;
   settling_ = true;
 }
@@ -123,6 +141,7 @@ void Index::Drop() {
     MutexLock lock(mu_);
     Discard();
     dropped_ = true;
+    failed_ = false;
   }
   ResumeAll();
 }
@@ -135,6 +154,8 @@ void Index::Discard() {
   Finish(std::exchange(taken_, {}));
   rejected_by_time_.clear();
   rejected_.clear();
+  rejected_bytes_ = 0;
+  first_postponed_.reset();
   scan_ = {};
   built_ = false;
   failures_ = {};
@@ -143,6 +164,7 @@ void Index::Discard() {
 void Index::Finish(const Keys& keys) {
   uint64_t bytes = 0;
   for (const std::string& key : keys) bytes += QueuedBytes(key);
+  queue_room_.Resize(queue_room_.bytes() - bytes);
   backlog_.bytes -= bytes;
   backlog_.finished += keys.size();
 }
@@ -162,7 +184,8 @@ Index::State Index::Observe(size_t queued_max, int64_t now_ms) const {
               .cause = cause_,
               .version = version_,
               .view = view_};
-  if (queued_.size() + taken_.size() > queued_max) return state;
+  if (queued_.size() + taken_.size() > queued_max || queue_room_.bytes() > kIndexedBytesMax)
+    return state;
   std::vector<std::string> keys(queued_.begin(), queued_.end());
   keys.insert(keys.end(), taken_.begin(), taken_.end());
   for (const auto& [due_ms, key] : rejected_by_time_) {
@@ -200,11 +223,15 @@ void Index::EndUrge() {
   if (urged_ && urged_.exchange(false)) backlog_.urgent_until_ns = 0;
 }
 
-Index::Work Index::TakeWork(size_t keys_max) {
+Index::Work Index::TakeWork(size_t keys_max, size_t bytes_max) {
   MutexLock lock(mu_);
   Work work{.epoch = epoch_, .scan = scan_};
-  while (!queued_.empty() && work.keys.size() < keys_max)
-    work.keys.push_back(*taken_.insert(queued_.extract(queued_.begin())).position);
+  auto next = first_postponed_ ? queued_.find(*first_postponed_) : queued_.begin();
+  first_postponed_.reset();
+  for (size_t bytes = 0; next != queued_.end() && work.keys.size() < keys_max && bytes < bytes_max;
+       next = queued_.begin()) {
+    bytes += work.keys.emplace_back(*taken_.insert(queued_.extract(next)).position).size();
+  }
   // The buckets of a long queue would otherwise stay allocated.
   if (queued_.empty() && queued_.bucket_count() > 8 * keys_max) queued_ = Keys();
   return work;
@@ -253,6 +280,8 @@ void Index::Publish(const Work& work, std::shared_ptr<const Segment> segment) {
     Finish(done);
     queued_.merge(taken_);
     Finish(std::exchange(taken_, {}));  // These keys have been queued again meanwhile.
+    for (const std::string& key : work.postponed) Enqueue(key);
+    if (!work.postponed.empty()) first_postponed_ = work.postponed.front();
     NoteRejected(work);
     built_ = work.scan.ended();
     if (built_) cause_ = Cause::kRestarted;
@@ -269,9 +298,39 @@ void Index::NoteRejected(const Work& work) {
     if (known == rejected_.end()) continue;
     rejected_by_time_.erase({known->second, key});
     rejected_.erase(known);
+    rejected_bytes_ -= RejectedBytes(key);
   }
-  for (const auto& hash : work.rejected)
-    rejected_by_time_.emplace(hash.second, rejected_.insert(hash).first->first);
+  for (const auto& hash : work.rejected) {
+    const auto [entry, is_new] = rejected_.insert(hash);
+    rejected_by_time_.emplace(hash.second, entry->first);
+    if (is_new) rejected_bytes_ += RejectedBytes(hash.first);
+  }
+}
+
+void Index::Fail(Status fault) {
+  {
+    MutexLock lock(mu_);
+    if (dropped_) return;
+    Discard();
+    fault_ = std::move(fault);
+    failed_ = true;
+    changed_since_failure_ = false;
+    settling_ = false;
+  }
+  FreeDiscarded();
+  ResumeAll();
+}
+
+void Index::Recover() {
+  MutexLock lock(mu_);
+  if (!built_ || !failed_.exchange(false)) return;
+  fault_ = {};
+  KIWI_LOG(kInfo, "a search index has recovered index=\"{}\"", Printable(name_, 256));
+}
+
+bool Index::changed_since_failure() const {
+  MutexLock lock(mu_);
+  return changed_since_failure_;
 }
 
 void Index::SetFault(Status fault) {
@@ -345,7 +404,7 @@ IndexInfo Index::Describe() const {
     info.terms += part.segment->term_count();
     info.records += part.segment->record_count();
   }
-  info.bytes = bytes_;
+  info.bytes = bytes();
   info.segments = view_->size();
   info.scanned_slots = built_ ? kSlotCount : std::min<uint64_t>(scan_.slot, kSlotCount - 1);
   return info;

@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "keyspace/keyspace.h"
@@ -114,7 +115,7 @@ class Index {
  public:
   // Why the index is being built, or would be.
   enum class Cause : uint8_t {
-    kCreated,    // FT.CREATE on a running node. Only this build pauses for maxmemory.
+    kCreated,    // FT.CREATE on a running node.
     kLoading,    // The node has started or caught up, and is not ready without the index.
     kRestarted,  // The index has been built before.
   };
@@ -136,6 +137,8 @@ class Index {
     std::map<std::string, Due, std::less<>> unchanged = {};  // These `keys` keep their entries.
     // The hashes that could not be indexed, but will change when a field expires, with that time.
     std::vector<std::pair<std::string, int64_t>> rejected = {};
+    // The keys whose documents got no memory. They are queued, and the first is taken first.
+    std::vector<std::string> postponed = {};
   };
 
   // `keyspace` and `backlog` must outlive every call.
@@ -191,12 +194,12 @@ class Index {
     Index& index_;
     // The index's lock guards these fields.
     std::optional<std::vector<std::string>> keys_{std::in_place};
-    size_t bytes_ = 0;
+    memory::Reservation room_{memory::Use::kQueries};
   };
 
   // --- for the indexer ---
-  // Takes up to `keys_max` queued keys. They stay visible to queries until Publish.
-  Work TakeWork(size_t keys_max) KIWI_EXCLUDES(mu_);
+  // Takes queued keys until they reach either limit. They stay visible to queries until Publish.
+  Work TakeWork(size_t keys_max, size_t bytes_max) KIWI_EXCLUDES(mu_);
   // Notes the progress of `work.scan`. The caller must still hold the stripe that it has scanned.
   void NoteScan(const Work& work) KIWI_EXCLUDES(mu_);
   void NoteFailure(std::string_view key, const Status& error) KIWI_EXCLUDES(mu_);
@@ -204,13 +207,20 @@ class Index {
   // queued again. Does nothing if the index has restarted since TakeWork.
   void Publish(const Work& work, std::shared_ptr<const Segment> segment)
       KIWI_EXCLUDES(edit_mu_, mu_);
-  // Sets the error for queries, or clears it.
+  // Sets the error for the queries of an index that is never built.
   void SetFault(Status fault) KIWI_EXCLUDES(mu_);
+  // Frees the view and the queue. Queries get `fault` until Recover.
+  void Fail(Status fault) KIWI_EXCLUDES(mu_);
+  // Ends a failure, if the index has been built again.
+  void Recover() KIWI_EXCLUDES(mu_);
+  bool failed() const { return failed_; }  // False once the index is dropped.
+  bool changed_since_failure() const KIWI_EXCLUDES(mu_);
+  bool built() const { return built_; }
   // Frees the views that Restart and Drop have discarded, which takes too long for the applier.
   void FreeDiscarded() KIWI_EXCLUDES(mu_);
 
   // --- for the merger ---
-  // Returns a number that changes at each Restart and Drop. Read it before the view.
+  // Returns a number that changes at each Restart, Fail and Drop. Read it before the view.
   uint64_t epoch() const { return epoch_; }
   std::shared_ptr<const View> view() const KIWI_EXCLUDES(mu_);
   // Returns the monotonic time of the last Publish that has changed a document.
@@ -227,12 +237,14 @@ class Index {
   // then than the index has been before.
   bool settling() const { return settling_; }
   void NoteSettled() { settling_ = false; }
-  size_t bytes() const { return bytes_; }  // The live share of the view's memory.
+  // Returns the live share of the view's memory, plus the keys of Work::rejected.
+  size_t bytes() const { return bytes_ + rejected_bytes_; }
 
  private:
   using Keys = std::unordered_set<std::string, StringHash, std::equal_to<>>;
 
   void Discard() KIWI_REQUIRES(mu_);
+  void Enqueue(std::string_view key) KIWI_REQUIRES(mu_);
   // Removes `keys` from the backlog.
   void Finish(const Keys& keys) KIWI_REQUIRES(mu_);
   void NoteRejected(const Work& work) KIWI_REQUIRES(mu_);
@@ -253,10 +265,12 @@ class Index {
   std::vector<std::shared_ptr<const View>> discarded_ KIWI_GUARDED_BY(mu_);
   Keys queued_ KIWI_GUARDED_BY(mu_);
   Keys taken_ KIWI_GUARDED_BY(mu_);  // The keys of the indexer's current round.
-  std::map<std::string, int64_t, std::less<>> rejected_ KIWI_GUARDED_BY(mu_);  // See Work.
+  memory::Reservation queue_room_ KIWI_GUARDED_BY(mu_){memory::Use::kIndexer};  // For both sets.
+  std::optional<std::string> first_postponed_ KIWI_GUARDED_BY(mu_);             // One of queued_.
+  std::map<std::string, int64_t, std::less<>> rejected_ KIWI_GUARDED_BY(mu_);   // See Work.
   std::set<std::pair<int64_t, std::string_view>> rejected_by_time_ KIWI_GUARDED_BY(mu_);
   ScanPosition scan_ KIWI_GUARDED_BY(mu_);
-  bool built_ KIWI_GUARDED_BY(mu_) = false;
+  bool changed_since_failure_ KIWI_GUARDED_BY(mu_) = false;
   bool dropped_ KIWI_GUARDED_BY(mu_) = false;
   Cause cause_ KIWI_GUARDED_BY(mu_) = Cause::kCreated;
   uint64_t version_ KIWI_GUARDED_BY(mu_) = 0;
@@ -266,7 +280,10 @@ class Index {
   std::vector<Watch*> watches_ KIWI_GUARDED_BY(mu_);
   // These change under mu_.
   std::atomic<uint64_t> epoch_{0};
+  std::atomic<bool> built_{false};
+  std::atomic<bool> failed_{false};
   std::atomic<size_t> bytes_{0};
+  std::atomic<size_t> rejected_bytes_{0};
   std::atomic<int64_t> published_ns_{0};
 
   std::atomic<bool> urged_{false};

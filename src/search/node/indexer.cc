@@ -2,8 +2,10 @@
 
 #include <algorithm>
 #include <chrono>
+#include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -12,6 +14,7 @@
 #include "base/crash_note.h"
 #include "base/fault/index_faults.h"
 #include "base/fault/poison.h"
+#include "base/memory_account.h"
 #include "search/index/document.h"
 #include "search/index/segment.h"
 #include "search/index/stop_check.h"
@@ -47,6 +50,11 @@ constexpr nanoseconds kMemoryCheckTime = milliseconds(100);
 // At time 0, nothing has expired.
 keyspace::Db StoredKeys(keyspace::Keyspace& keyspace) { return {keyspace, 0, {}}; }
 
+// Returns the size at which a batch ends. Building a segment can take fifty times as much.
+size_t BatchBytes(size_t bytes_max) {
+  return std::clamp<size_t>(memory::Account::OfProcess().Available() / 64, 1, bytes_max);
+}
+
 bool IsUrgent(const Backlog& backlog) {
   const int64_t until_ns = backlog.urgent_until_ns;
   return until_ns != 0 && SystemClock().MonotonicNs() < until_ns;
@@ -73,10 +81,26 @@ struct Indexer::Batch {
     }
     if (document.ok()) return documents.emplace_back(std::move(*document)).memory_bytes();
     ++failures;
-    if (object.has_expiring_fields())
-      work.rejected.emplace_back(object.key(), DueMs(object, /*now_ms=*/0));
     index->NoteFailure(object.key(), document.status());
-    return 0;
+    if (!object.has_expiring_fields()) return 0;
+    return work.rejected.emplace_back(object.key(), DueMs(object, /*now_ms=*/0)).first.size();
+  }
+
+  // Returns the peak of the memory for publishing the batch, or 0 if it adds nothing.
+  size_t NeededBytes() const {
+    size_t bytes = documents.empty() ? 0 : Segment::BuildBytes(*index->schema(), documents);
+    for (const Document& document : documents) bytes += document.memory_bytes();
+    for (const auto& hash : work.rejected) bytes += sizeof(hash) + 2 * hash.first.size();
+    return bytes;
+  }
+
+  // The largest document is retried first, so that smaller ones do not hide that it never fits.
+  void Postpone() {
+    std::ranges::sort(documents, std::greater<>(), &Document::memory_bytes);
+    for (Document& document : documents) work.postponed.push_back(std::move(document.key));
+    for (auto& hash : work.rejected) work.postponed.push_back(std::move(hash.first));
+    documents.clear();
+    work.rejected.clear();
   }
 
   Index* index = nullptr;
@@ -92,6 +116,7 @@ Indexer::Indexer(keyspace::Keyspace* keyspace, Catalog* catalog, Merger* merger,
     : keyspace_(*keyspace),
       catalog_(*catalog),
       merger_(*merger),
+      guard_(keyspace, catalog),
       thread_("kiwi-indexer", runtime, runtime::Phase::kBeforeDrain) {}
 
 void Indexer::Wake() {
@@ -157,6 +182,7 @@ runtime::Duration Indexer::Round() {
   // Read the list first. An index that is dropped after that causes another round.
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
   catalog_.FreeDropped();
+  guard_.Review(indexes);
   if (indexes->empty()) return runtime::Service::kNever;
   if (fault::g_stalled_indexer) return kCollectTime;
   const Backlog& backlog = catalog_.backlog();
@@ -164,35 +190,43 @@ runtime::Duration Indexer::Round() {
   if (now_ns < next_round_ns_ && backlog.keys() != 0 && backlog.keys() < kEagerKeys && !IsCrowded())
     return nanoseconds(next_round_ns_ - now_ns);
 
-  progress_ns_ = now_ns;
+  if (!guard_.IsStarved()) progress_ns_ = now_ns;
   std::map<ScanPosition, Batches> scans;
+  bool indexed = false;
   for (const std::shared_ptr<Index>& index : *indexes) {
+    if (thread_.stopping()) return runtime::Service::kNever;
     index->FreeDiscarded();
-    Batch changed{index.get(), index->TakeWork(kBatchDocuments), index->view()};
+    if (!guard_.MayIndex(*index)) continue;
+    Batch changed{index.get(), index->TakeWork(kBatchDocuments, kBacklogDocumentBytesMax),
+                  index->view()};
     if (const Index::Work& work = changed.work; !work.scan.ended())
       scans[work.scan].emplace(index.get(), Batch{index.get(), {.epoch = work.epoch}});
+    indexed |= !changed.work.keys.empty();
     if (!changed.work.keys.empty()) IndexChanged(changed);
+    // A failure ends only here, because the scan may have left its largest documents in the queue.
+    if (index->failed() && changed.work.postponed.empty()) {
+      index->Recover();
+      catalog_.ChargeMemory();
+    }
   }
-  bool more = false;
-  bool paused = false;
-  for (; !scans.empty(); scans.erase(scans.begin())) {
+  bool scanned = false;
+  for (; !scans.empty() && !thread_.stopping(); scans.erase(scans.begin())) {
     auto& [from, batches] = *scans.begin();
-    paused |= std::erase_if(batches, [this](const auto& entry) {
-                const Status memory = CheckMemory(*entry.first);
-                entry.first->SetFault(memory);
-                return !memory.ok();
-              }) != 0;
-    if (!batches.empty()) more |= Scan(from, batches);
+    std::erase_if(batches, [this](const auto& entry) { return !guard_.MayScan(*entry.first); });
+    scanned |= !batches.empty();
+    if (!batches.empty()) Scan(from, batches);
   }
-  next_round_ns_ = more ? 0 : now_ns + kCollectTime.count();
-  if (more || backlog.keys() != 0) return nanoseconds(0);
-  return paused ? kMemoryCheckTime : runtime::Service::kNever;
+  next_round_ns_ = scanned ? 0 : now_ns + kCollectTime.count();
+  if (scanned) return nanoseconds(0);
+  if (backlog.keys() != 0) return indexed || !guard_.IsStarved() ? nanoseconds(0) : kCollectTime;
+  return guard_.pending() ? kMemoryCheckTime : runtime::Service::kNever;
 }
 
 void Indexer::IndexChanged(Batch& batch) {
   size_t read = 0;
   size_t bytes = 0;
-  for (; read < batch.work.keys.size() && bytes < kBacklogDocumentBytesMax; ++read) {
+  const size_t bytes_max = BatchBytes(kBacklogDocumentBytesMax);
+  for (; read < batch.work.keys.size() && bytes < bytes_max; ++read) {
     const std::string& key = batch.work.keys[read];
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
                                     keyspace::LockMode::kShared);
@@ -204,29 +238,29 @@ void Indexer::IndexChanged(Batch& batch) {
   Publish(batch);
 }
 
-bool Indexer::Scan(ScanPosition at, Batches& batches) {
+void Indexer::Scan(ScanPosition at, Batches& batches) {
   // Indexes that share the keys need more of them, or else their segments would be tiny.
   const size_t steps_max = kBatchScanSteps * std::min<size_t>(batches.size(), 8);
   size_t bytes = 0;
+  const size_t bytes_max = BatchBytes(kBatchBytes);
   bool full = false;
+  std::set<Index*> overflowed;
   for (size_t steps = 0; !at.ended() && steps < steps_max && !full; ++steps) {
     const auto slot = static_cast<uint16_t>(at.slot);
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
                                     keyspace::LockMode::kShared);
-    // Many indexes may cover one large document. Beyond the limit, all but one get only its key.
+    // A step cannot end early, so the documents beyond the limit are queued instead.
     std::vector<std::pair<Index*, std::string_view>> deferred;
     const auto visit = [&](const keyspace::Object& object) {
       ++steps;
       ++scanned_;
-      const size_t bytes_before = bytes;
       catalog_.ForEachCovering(object.key(), [&](Index& index) {
         const auto found = batches.find(&index);
         if (found == batches.end() || std::exchange(found->second.last_step, steps) == steps)
           return;
-        if (bytes > std::max(bytes_before, kBatchBytes))
-          return void(deferred.emplace_back(&index, object.key()));
+        if (bytes >= bytes_max) return void(deferred.emplace_back(&index, object.key()));
         bytes += found->second.Add(object, catalog_.crash_path());
-        full |= bytes >= kBatchBytes || found->second.size() >= kBatchDocuments;
+        full |= bytes >= bytes_max || found->second.size() >= kBatchDocuments;
       });
     };
     at.cursor = StoredKeys(keyspace_).Scan(at.cursor, kKeysPerHold, visit, slot);
@@ -236,16 +270,20 @@ bool Indexer::Scan(ScanPosition at, Batches& batches) {
       index->NoteScan(batch.work);
     }
     for (const auto& [index, key] : deferred) {
-      if (index->Queue(slot, key)) Wake();
+      if (key.size() <= kIndexedBytesMax && index->Queue(slot, key)) overflowed.insert(index);
     }
   }
-  for (const auto& [index, batch] : batches) Publish(batch);
-  return !at.ended();
+  for (Index* const index : overflowed) guard_.FailForQueue(*index);
+  for (auto& [index, batch] : batches) Publish(batch);
 }
 
-void Indexer::Publish(const Batch& batch) {
+void Indexer::Publish(Batch& batch) {
   Index& index = *batch.index;
+  if (batch.work.epoch != index.epoch()) return;
   const CrashNote note(catalog_.crash_path(), index.name());
+  memory::Reservation room(memory::Use::kIndexer);
+  if (!guard_.Reserve(index, batch.NeededBytes(), &room)) batch.Postpone();
+  const size_t bytes_before = index.bytes();
   std::shared_ptr<const Segment> segment;
   if (!batch.documents.empty()) {
     StopCheck stop([this] { return thread_.stopping(); });
@@ -257,30 +295,12 @@ void Indexer::Publish(const Batch& batch) {
   index.Publish(batch.work, std::move(segment));
   indexed_ += batch.documents.size();
   failures_ += batch.failures;
+  if (room.bytes() != 0 && index.bytes() > bytes_before) guard_.CheckGrowth(index);
   catalog_.ChargeMemory();
   if (batch.work.unchanged.empty() || batch.work.unchanged.size() < batch.work.keys.size())
     merger_.Wake();
   MutexLock lock(mu_);
   advanced_.NotifyAll();
-}
-
-Status Indexer::CheckMemory(const Index& index) {
-  const auto stopped = [&](std::string_view why) {
-    return Status(StatusCode::kNoSpace, "OOM the build of the index " + index.name() +
-                                            " has paused, because " + std::string(why));
-  };
-  const auto limit = static_cast<uint64_t>(keyspace_.Get(&keyspace::KeyspaceOptions::maxmemory));
-  if (limit != 0 && keyspace_.charged_bytes() > limit + limit / 4 &&
-      index.state().cause == Index::Cause::kCreated) {
-    return stopped(
-        "the keys and indexes exceed maxmemory by a quarter; drop the index, or raise maxmemory");
-  }
-  if (const int64_t now_ns = SystemClock().MonotonicNs(); now_ns >= room_until_ns_) {
-    if (!MachineHasRoom(kBatchBytes))
-      return stopped("the machine is short of memory; drop the index, or add memory");
-    room_until_ns_ = now_ns + kMemoryCheckTime.count();
-  }
-  return {};
 }
 
 }  // namespace kiwi::search

@@ -17,6 +17,7 @@
 #include "keyspace/keyspace.h"
 #include "search/node/catalog.h"
 #include "search/node/index.h"
+#include "search/node/memory_guard.h"
 #include "search/node/merger.h"
 
 namespace kiwi::search {
@@ -58,11 +59,10 @@ class Indexer {
   runtime::Duration Round() KIWI_EXCLUDES(mu_);
   // Indexes as many of the batch's queued keys as fit into it.
   void IndexChanged(Batch& batch) KIWI_EXCLUDES(mu_);
-  // Continues the builds that have come to `at`. Returns true if keys are left.
-  bool Scan(ScanPosition at, Batches& batches) KIWI_EXCLUDES(mu_);
-  void Publish(const Batch& batch) KIWI_EXCLUDES(mu_);
-  // Returns the error for queries if a build must not take more memory.
-  Status CheckMemory(const Index& index);
+  // Continues the builds that have come to `at`.
+  void Scan(ScanPosition at, Batches& batches) KIWI_EXCLUDES(mu_);
+  // Adds the batch's documents to its index, or queues their keys if memory is short.
+  void Publish(Batch& batch) KIWI_EXCLUDES(mu_);
 
   keyspace::Keyspace& keyspace_;
   Catalog& catalog_;
@@ -79,7 +79,7 @@ class Indexer {
   uint64_t stuck_finished_ = UINT64_MAX;  // Backlog::finished when a wait last timed out.
   // Only the thread uses these.
   int64_t next_round_ns_ = 0;
-  int64_t room_until_ns_ = 0;  // The machine's memory need not be checked before this time.
+  MemoryGuard guard_;
 
   Mutex mu_;
   CondVar advanced_;

@@ -7,6 +7,7 @@
 
 #include "base/clock.h"
 #include "base/crash_note.h"
+#include "base/memory_account.h"
 #include "search/index/graphs.h"
 #include "search/index/stop_check.h"
 #include "search/node/background.h"
@@ -17,7 +18,7 @@ namespace {
 constexpr size_t kMergeBytesMax = size_t{256} << 20;
 // Each segment costs a KNN query one graph search, so an idle index gets larger segments.
 constexpr size_t kIdleMergeBytesMax = size_t{1} << 30;
-// A merge of this size runs even if memory is short, or else the segments would pile up.
+// A merge of this size competes with clients for memory, or else the segments would pile up.
 constexpr size_t kSmallMergeBytes = size_t{8} << 20;
 // Smaller segments count as this size, so that a few of them are enough for a merge.
 constexpr size_t kSegmentBytesMin = size_t{16} << 10;
@@ -26,6 +27,12 @@ constexpr std::chrono::nanoseconds kIdleTime = std::chrono::seconds(1);
 size_t MergeWeight(const Part& part) {
   const size_t bytes = part.segment->memory_bytes() / part.segment->size() * part.live();
   return std::max(bytes, kSegmentBytesMin);
+}
+
+// Reserves for work that can wait, if that takes at most `percent` of the available memory.
+bool TryReserveSpare(uint64_t bytes, uint64_t percent, memory::Reservation* room) {
+  return bytes <= memory::Account::OfProcess().Available() / 100 * percent &&
+         room->TryResize(bytes);
 }
 
 bool IsIdle(const Index& index) {
@@ -109,13 +116,20 @@ bool Merger::Merge(Index& index, size_t bytes_max) {
     return std::ranges::find(merging_, part.segment.get()) != merging_.end();
   });
   const bool idle = IsIdle(index);
+  memory::Reservation room(memory::Use::kIndexer);
   View sources;
   size_t bytes = 0;
   for (bytes_max = std::min(bytes_max, MergeBytesMax(idle));; bytes_max = bytes / 2) {
     sources = ChooseMerge(parts, bytes_max, idle);
     bytes = 0;
-    for (const Part& part : sources) bytes += MergeWeight(part);
-    if (bytes <= kSmallMergeBytes || MachineHasRoom(2 * bytes)) break;
+    size_t needed = 0;
+    for (const Part& part : sources) {
+      bytes += MergeWeight(part);
+      // The weight is too low if the live documents are the large ones.
+      needed += MergeWeight(part) + part.segment->memory_bytes();
+    }
+    if (bytes <= kSmallMergeBytes ? room.TryResize(needed) : TryReserveSpare(needed, 75, &room))
+      break;
   }
   parts.clear();
   if (sources.empty() && index.settling() && merging_.empty() && index.state().built) {
@@ -145,10 +159,12 @@ bool Merger::Merge(Index& index, size_t bytes_max) {
 
 bool Merger::BuildGraphs(Index& index) {
   std::shared_ptr<const Segment> segment;
+  memory::Reservation room(memory::Use::kIndexer);
   const auto is_it = [&](const Part& part) { return part.segment == segment; };
   for (const std::shared_ptr<const View> view = index.view(); const Part& part : *view) {
     const size_t bytes = MissingGraphBytes(index, part);
-    if (bytes == 0 || !MachineHasRoom(bytes)) continue;
+    // The memory is both allocated and reserved for minutes, so the account counts it twice.
+    if (bytes == 0 || !TryReserveSpare(bytes, 40, &room)) continue;
     segment = part.segment;
     break;
   }

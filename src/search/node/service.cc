@@ -23,16 +23,18 @@ constexpr uint64_t kLacksPermit = UINT64_MAX;
 constexpr health::Kind kIndexLoading = {"index-loading", Severity::kUnavailable, health::kUnready,
                                         "wait, or drop the index with FT.DROPINDEX"};
 constexpr health::Kind kIndexBuilding = {"index-building", Severity::kDegraded, health::kNoEffect,
-                                         "wait, unless index-failed holds too"};
+                                         "wait, or drop the index with FT.DROPINDEX"};
 // Its message is the error of the queries, which names the remedy for its cause.
 constexpr health::Kind kIndexFailed = {"index-failed", Severity::kDegraded, health::kNoEffect,
                                        "FT.DROPINDEX drops an index and keeps its keys"};
 
-// Describes the first build whose cause is, or is not, Cause::kLoading. It may have paused.
+// Describes the first build whose cause is, or is not, Cause::kLoading. A failed index has
+// none, because it fails on all nodes alike, and must not make them all unready.
 std::string DescribeBuild(const Indexes& indexes, bool loading) {
   for (const std::shared_ptr<Index>& index : indexes) {
     const Index::State state = index->state();
-    if (state.built || state.dropped || (state.cause == Index::Cause::kLoading) != loading)
+    if (state.built || state.dropped || !state.fault.ok() ||
+        (state.cause == Index::Cause::kLoading) != loading)
       continue;
     return fmt::format("queries need the search index {}, of which {} % are built",
                        Printable(index->name(), 256),

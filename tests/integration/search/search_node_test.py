@@ -16,7 +16,7 @@ from testing.migration import as_importer
 from testing.paths import is_sanitized
 from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, pairs, unanswered
-from testing.server import NO_DISK, Server, limit_memory, start_after
+from testing.server import NO_DISK
 from testing.wait import join_all, wait_until
 
 OPTIONS = {"fault.enabled": "yes", "fault.file-layer": "no"}
@@ -443,31 +443,6 @@ def test_queries_wait_for_a_build(node, client):
     assert as_dict(node.command("FT.INFO", "i"))["indexing"] == 0 and count(node) == MANY - 1
 
 
-@pytest.mark.needs("namespaces")
-def test_a_build_pauses_while_the_container_is_short_of_memory():
-    node = Server()
-    start_after(node, limit_memory(1 << 40))
-
-    def set_limit(size):
-        for name in ("memory.max", "memory/memory.limit_in_bytes"):
-            pathlib.Path(f"/proc/{node.process.pid}/root", "sys/fs/cgroup", name).write_text(str(size))
-
-    with node.client() as client:
-        fill(client, 10)
-        wait_until("the node is ready", lambda: node.status()["ready"] == "yes")
-        set_limit(1 << 20)
-        ok(client.command(*CREATE))
-        wait_condition(node, "index-failed")
-        assert "the machine is short of memory" in error_of(client.command("FT.SEARCH", "i", "*"))
-        assert node.status()["ready"] == "yes"
-        ok(client.command("HSET", "d:new", "t", "a"))
-        ok(client.command("DEBUG", "RELOAD"))
-        assert node.status()["ready"] == "no"  # Although the build is still paused.
-        set_limit(1 << 40)
-        settle(client)
-        assert count(client) == 11
-
-
 def test_one_scan_builds_all_indexes(client):
     fill(client, 1000)
     # This document does not fit into one batch for all the indexes that cover it.
@@ -587,12 +562,13 @@ def test_indexes_count_for_maxmemory(node, client):
     client.pipeline([("CONFIG", "SET", "maxmemory", keys + 20_000), CREATE])
     wait_condition(node, "index-failed")
     refusal = error_of(client.command("FT.SEARCH", "i", "*"))
-    assert refusal.startswith("OOM the build of the index i has paused") and refusal.endswith("or raise maxmemory")
-    wait_until("writes fail, although the keys alone would fit", lambda: "OOM" in client.command("SET", "k", 1))
+    assert refusal.startswith("OOM the index i does not fit into maxmemory") and refusal.endswith("or raise maxmemory")
+    wait_until("the failed index is no longer charged", lambda: client.command("SET", "k", 1) == "OK")
     ok(client.command("CONFIG", "SET", "maxmemory-policy", "allkeys-random"))
     wait_until("eviction makes room", lambda: client.command("SET", "k", 1) == "OK" and
                stat(client, "building_indexes") == 0 and client.command("DBSIZE") < MANY and
                int(info(client, "memory")["used_memory_dataset"]) + stat(client, "used_memory_indexes") < keys * 1.1)
+    wait_until("the index has recovered", lambda: "index-failed" not in node.conditions())
     documents, (total,) = client.pipeline([("MULTI",), ("KEYS", "d:*"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0),
                                            ("EXEC",)])[-1]
     assert 0 < len(documents) == total
