@@ -261,24 +261,60 @@ void FtList(Context& ctx) {
 
 // --- queries ---
 
+int64_t LockedQueriesEndNs() {
+  return request::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs;
+}
+
+// Returns false, after replying, if the queries of a transaction or script have used up their time.
+bool RequireTimeLeft(Context& ctx) {
+  if (ctx.detached != nullptr || SystemClock().MonotonicNs() < LockedQueriesEndNs()) return true;
+  ctx.reply.Error(search::QueryTimedOut().message());
+  return false;
+}
+
+// The deadline and the memory of one run of a query, from its parsing to its reply.
+class QueryCall {
+ public:
+  explicit QueryCall(const Context& ctx)
+      : detached_(ctx.detached),
+        begin_ns_(detached_ != nullptr ? detached_->since_ns : SystemClock().MonotonicNs()) {}
+
+  int64_t begin_ns() const { return begin_ns_; }
+  memory::Reservation* reservation() { return &memory_; }
+
+  search::Patience PatienceFor(int64_t timeout_ms) const {
+    const int64_t end_ns = begin_ns_ + timeout_ms * kNsPerMs;
+    if (detached_ != nullptr)
+      return {.since_ns = begin_ns_, .deadline_ns = end_ns, .abandoned = detached_->abandoned};
+    return {.deadline_ns = std::min(end_ns, LockedQueriesEndNs())};
+  }
+  search::ParseLimits Limits(int64_t timeout_ms = search::kDefaultTimeoutMs) {
+    const auto expired = [this](int64_t ms) {
+      return PatienceFor(ms).EndedAt(SystemClock().MonotonicNs());
+    };
+    return {.memory = &memory_, .expired = expired, .timeout_ms = timeout_ms};
+  }
+
+ private:
+  const DetachedCall* const detached_;
+  const int64_t begin_ns_;
+  memory::Reservation memory_{memory::Use::kQueries};
+};
+
 // Runs `query` on this node. If the index is not ready, suspends the call until its timeout.
 // Replies with any error.
-void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
+void RunQuery(Context& ctx, QueryCall& call, const IndexRef& index, int64_t timeout_ms,
               FunctionRef<Status(const search::QueryOptions&)> query) {
   uint64_t version = 0;
-  search::QueryOptions options{.due = ctx.db.access().due,
+  search::QueryOptions options{.patience = call.PatienceFor(timeout_ms),
+                               .memory = call.reservation(),
+                               .due = ctx.db.access().due,
                                .notes_access = ctx.db.access().notes_access,
                                .busy_version = &version};
   if (ctx.detached != nullptr) {
-    options.patience = {.since_ns = ctx.detached->since_ns,
-                        .deadline_ns = ctx.detached->since_ns + timeout_ms * kNsPerMs,
-                        .abandoned = ctx.detached->abandoned};
-    options.bytes_max = std::min(options.bytes_max, ctx.detached->reply_bytes_max);
+    options.bytes_max = ctx.detached->reply_bytes_max;
   } else {
-    const int64_t end_ns = request::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs;
-    const int64_t now_ns = SystemClock().MonotonicNs();
-    if (now_ns >= end_ns) return ctx.reply.Error("Timeout limit was reached");
-    options.patience.deadline_ns = std::min(now_ns + timeout_ms * kNsPerMs, end_ns);
+    if (!RequireTimeLeft(ctx)) return;
     options.held = &ctx.db.access();
   }
   const Status status = query(options);
@@ -294,6 +330,7 @@ void RunQuery(Context& ctx, const IndexRef& index, int64_t timeout_ms,
 
 // Returns null after replying with an error.
 IndexRef FindIndexToQuery(Context& ctx, std::string_view command, std::string_view name) {
+  if (!RequireTimeLeft(ctx)) return nullptr;
   IndexRef index = ctx.server->search->Find(name);
   if (index == nullptr) ctx.reply.Error(Printable(name, kIndexNameBytesMax) + ": no such index");
   return index != nullptr && RequireKeys(ctx, command, *index->schema(), kKeyAccess) ? index
@@ -308,26 +345,31 @@ Status CheckHasAllSlots(const search::SlotBits& slots) {
 void FtSearch(Context& ctx) {
   const IndexRef index = FindIndexToQuery(ctx, "ft.search", ctx.args[1]);
   if (index == nullptr) return;
+  QueryCall call(ctx);
   const Result<search::Request> request =
-      search::ParseRequest(index->schema(), ctx.args.subspan(2));
+      search::ParseRequest(index->schema(), ctx.args.subspan(2), call.Limits());
   if (!request.ok()) return ctx.reply.Error(request.status().message());
   if (auto* const shards = ShardsOf(ctx)) return shards->Search(ctx, index, *request);
-  RunQuery(ctx, index, request->timeout_ms, [&](const search::QueryOptions& options) -> Status {
-    KIWI_ASSIGN_OR_RETURN(const auto answers,
-                          ctx.server->search->Search(*index, {&*request, 1}, options));
-    KIWI_RETURN_IF_ERROR(CheckHasAllSlots(answers[0].slots));
-    search::ReplyAnswer(*request, answers[0], ctx.reply);
-    return {};
-  });
+  RunQuery(ctx, call, index, request->timeout_ms,
+           [&](const search::QueryOptions& options) -> Status {
+             KIWI_ASSIGN_OR_RETURN(const auto answers,
+                                   ctx.server->search->Search(*index, {&*request, 1}, options));
+             KIWI_RETURN_IF_ERROR(CheckHasAllSlots(answers[0].slots));
+             search::ReplyAnswer(*request, answers[0], ctx.reply);
+             return {};
+           });
 }
 
 void FtExplain(Context& ctx) {
   const IndexRef index = FindIndexToQuery(ctx, "ft.explain", ctx.args[1]);
   if (index == nullptr) return;
+  QueryCall call(ctx);
   const Result<search::Request> request =
-      search::ParseRequest(index->schema(), ctx.args.subspan(2));
+      search::ParseRequest(index->schema(), ctx.args.subspan(2), call.Limits());
   if (!request.ok()) return ctx.reply.Error(request.status().message());
-  ctx.reply.Bulk(search::Explain(*index->schema(), request->query));
+  const Result<std::string> text =
+      search::Explain(*index->schema(), request->query, call.Limits(request->timeout_ms));
+  text.ok() ? ctx.reply.Bulk(*text) : ctx.reply.Error(text.status().message());
 }
 
 void ReplyCursorPage(const search::CursorPage& page, resp::ReplyWriter& reply) {
@@ -341,11 +383,12 @@ shards::ShardId OwnShard(const Context& ctx) {
 }
 
 void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
-  const int64_t begin_ns =
-      ctx.detached != nullptr ? ctx.detached->since_ns : SystemClock().MonotonicNs();
+  QueryCall call(ctx);
+  const int64_t begin_ns = call.begin_ns();
   const IndexRef index = FindIndexToQuery(ctx, command, ctx.args[1]);
   if (index == nullptr) return;
-  const Result<search::Plan> plan = search::ParsePlan(kind, index->schema(), ctx.args.subspan(2));
+  const Result<search::Plan> plan =
+      search::ParsePlan(kind, index->schema(), ctx.args.subspan(2), call.Limits());
   if (!plan.ok()) return ctx.reply.Error(plan.status().message());
   const auto reply = [&](search::Table table) {
     if (kind == search::PlanKind::kTagValues) return search::ReplyTagValues(table, ctx.reply);
@@ -356,14 +399,16 @@ void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
     const Result<search::CursorPage> page =
         ctx.server->search->cursors().Open(std::move(table), {ctx.session->id(), begin_ns},
                                            ctx.session->user().name, *plan->cursor, OwnShard(ctx));
+    call.reservation()->Resize(page.ok() ? page->table.rows.size() : 0);
     page.ok() ? ReplyCursorPage(*page, ctx.reply) : ctx.reply.Error(page.status().message());
   };
   if (auto* const shards = ShardsOf(ctx)) {
-    if (std::optional<search::Table> table = shards->Aggregate(ctx, index, kind, *plan))
+    if (std::optional<search::Table> table =
+            shards->Aggregate(ctx, index, kind, *plan, call.reservation()))
       reply(*std::move(table));
     return;
   }
-  RunQuery(ctx, index, plan->searches[0].timeout_ms,
+  RunQuery(ctx, call, index, plan->searches[0].timeout_ms,
            [&](const search::QueryOptions& options) -> Status {
              search::SlotBits slots;
              KIWI_ASSIGN_OR_RETURN(search::Table table,
@@ -407,7 +452,8 @@ void FtInfo(Context& ctx) {
   if (index == nullptr) return ctx.reply.Error(kUnknownIndex);
   if (!RequireKeys(ctx, "ft.info", *index->schema(), kKeyAccess)) return;
   if (auto* const shards = ShardsOf(ctx)) return shards->Describe(ctx, index);
-  RunQuery(ctx, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
+  QueryCall call(ctx);
+  RunQuery(ctx, call, index, search::kDefaultTimeoutMs, [&](const search::QueryOptions& options) {
     const Result<search::IndexInfo> info = service.Describe(*index, options);
     if (info.ok()) search::ReplyInfo(index->name(), *index->schema(), *info, ctx.reply);
     return info.status();

@@ -38,7 +38,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   kiwi::resp::ReplyWriter writer(&out, 2 + static_cast<int>(size % 2));
   if (const auto info = MergeInfos(replies); info.ok()) ReplyInfo("i", *schema, *info, writer);
   for (const Request& request : requests) {
-    const kiwi::Result<Answer> page = MergeAnswers(request, replies);
+    StopCheck never;
+    const kiwi::Result<Answer> page = MergeAnswers(request, replies, never);
     if (!page.ok()) continue;
     if (page->hits.size() > request.limit || page->hits.size() > page->total) std::abort();
     for (const Hit& hit : page->hits) {

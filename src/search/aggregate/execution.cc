@@ -61,11 +61,13 @@ Execution::~Execution() = default;
 Status Execution::Charge(size_t bytes) {
   if (!stop_.Spend(8 + bytes / 8)) return stop_.status();
   bytes_ += bytes;
-  return CheckRoom(0);
+  return MakeRoom(0);
 }
 
-Status Execution::CheckRoom(size_t bytes) const {
-  if (bytes_ + bytes <= bytes_max_) return {};
+Status Execution::MakeRoom(size_t bytes) {
+  // Containers double, and the current row is copied on its way from its document to the table.
+  if (bytes_ + bytes <= bytes_max_)
+    return memory_.GrowTo(2 * bytes_ + 4 * bytes) ? Status() : stop_.status();
   return Refusal("ERR the aggregation exceeds {} bytes; load fewer properties, or narrow the query",
                  bytes_max_);
 }
@@ -80,11 +82,11 @@ Status Execution::Push(size_t stage, Row& row) {
   for (; stage < plan_.stages.size(); ++stage) {
     const Stage& current = plan_.stages[stage];
     if (const auto* const apply = std::get_if<ApplyStage>(&current)) {
-      KIWI_ASSIGN_OR_RETURN(row[apply->column],
-                            Compute(apply->expression, row, &computed_bytes_, stop_));
+      KIWI_ASSIGN_OR_RETURN(row[apply->column], Compute(apply->expression, row, &computed_bytes_,
+                                                        computed_memory_, stop_));
     } else if (const auto* const filter = std::get_if<FilterStage>(&current)) {
-      KIWI_ASSIGN_OR_RETURN(const Value passes,
-                            Compute(filter->expression, row, &computed_bytes_, stop_));
+      KIWI_ASSIGN_OR_RETURN(const Value passes, Compute(filter->expression, row, &computed_bytes_,
+                                                        computed_memory_, stop_));
       if (!passes.IsTrue()) return {};
     } else if (const auto* const group = std::get_if<GroupStage>(&current)) {
       held_[stage].key.clear();
@@ -111,6 +113,7 @@ Result<size_t> Execution::FindGroup(const GroupStage& group, Held& held) {
 
 Status Execution::Group(const GroupStage& group, Held& held, const Row& row, size_t key) {
   for (; key < group.keys.size(); ++key) {
+    KIWI_RETURN_IF_ERROR(MakeRoom(held.key.size()));  // Any number of keys may name one column.
     const Value& value = row[group.keys[key]];
     if (value.list() == nullptr || value.list()->empty()) {
       value.present() && value.list() == nullptr ? value.Encode(&held.key)
@@ -129,7 +132,7 @@ Status Execution::Group(const GroupStage& group, Held& held, const Row& row, siz
   KIWI_ASSIGN_OR_RETURN(size_t at, FindGroup(group, held));
   size_t bytes = 0;
   for (const Reducer& reducer : group.reducers) {
-    KIWI_RETURN_IF_ERROR(CheckRoom(bytes += held.reductions[at++].Add(reducer, row)));
+    KIWI_RETURN_IF_ERROR(MakeRoom(bytes += held.reductions[at++].Add(reducer, row)));
     stop_.Spend(reducer.kind == Reducer::Kind::kCount ? 1 : row[reducer.column].memory_bytes() / 8);
   }
   return Charge(bytes);
@@ -278,6 +281,9 @@ Result<Table> Execution::Finish() {
     }
   }
   table_.total = total.value_or(table_.count);
+  held_.clear();
+  memory_.Clear();
+  if (!stop_.Hold(table_.rows.size())) return stop_.status();
   return std::move(table_);
 }
 

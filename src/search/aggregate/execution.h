@@ -33,19 +33,20 @@ class Execution {
  public:
   enum class Role : uint8_t { kWhole, kShard, kMerge };
 
-  // `plan` and `stop` must outlive the execution. It fails once it holds more than `bytes_max`.
+  // `plan` and `stop` must outlive the execution. It fails once it holds more than `bytes_max`,
+  // or than `stop` can reserve.
   Execution(const Plan* plan, Role role, size_t bytes_max, StopCheck* stop);
   ~Execution();
 
   // Takes a row of Plan::loaded, which it may change. Not for kMerge.
   Status Add(Row& row);
-  // Fails if `bytes` more would exceed the limit.
-  Status CheckRoom(size_t bytes) const;
+  // Fails unless there is room for a current row of `bytes`.
+  Status MakeRoom(size_t bytes);
   // Counts matches that were not added, because they are beyond the page of the first stage.
   void Skip(uint64_t rows) { skipped_ += rows; }
   // Takes the result of a kShard, and checks its untrusted bytes. Only for kMerge.
   Status Merge(const Table& part);
-  // Call this once.
+  // Call this once. The result stays in the reservation of `stop`.
   Result<Table> Finish();
 
  private:
@@ -70,6 +71,8 @@ class Execution {
   const size_t blocking_;
   const size_t bytes_max_;
   StopCheck& stop_;
+  WorkingMemory memory_{stop_};
+  WorkingMemory computed_memory_{stop_};
   std::vector<Held> held_;  // By stage.
   size_t bytes_ = 0;
   size_t computed_bytes_ = 0;  // For the current row.

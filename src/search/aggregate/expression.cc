@@ -213,14 +213,16 @@ Result<Value> Calculate(Op op, const Value& a, const Value& b) {
 // Evaluates expressions on one row.
 class Calculator {
  public:
-  Calculator(const Row& row, size_t* computed_bytes, StopCheck& stop)
-      : row_(row), computed_bytes_(*computed_bytes), stop_(stop) {}
+  Calculator(const Row& row, size_t* computed_bytes, WorkingMemory& memory, StopCheck& stop)
+      : row_(row), computed_bytes_(*computed_bytes), memory_(memory), stop_(stop) {}
 
   Result<Value> Of(const Expression& expression) {
     KIWI_ASSIGN_OR_RETURN(Value value, Unchecked(expression));
     const size_t bytes = value.memory_bytes();
     if (!stop_.Spend(bytes / 4)) return stop_.status();
     computed_bytes_ += bytes;
+    // The factor covers the function that takes this value next, and the encoding of the row.
+    if (!memory_.GrowTo(4 * computed_bytes_)) return stop_.status();
     if (computed_bytes_ <= kComputedBytesMax) return value;
     return Refusal("The expressions of one row are limited to {} bytes", kComputedBytesMax);
   }
@@ -280,6 +282,7 @@ class Calculator {
 
   const Row& row_;
   size_t& computed_bytes_;
+  WorkingMemory& memory_;
   StopCheck& stop_;
 };
 
@@ -291,8 +294,8 @@ Result<Expression> ParseExpression(std::string_view text,
 }
 
 Result<Value> Compute(const Expression& expression, const Row& row, size_t* computed_bytes,
-                      StopCheck& stop) {
-  return Calculator(row, computed_bytes, stop).Of(expression);
+                      WorkingMemory& memory, StopCheck& stop) {
+  return Calculator(row, computed_bytes, memory, stop).Of(expression);
 }
 
 }  // namespace kiwi::search

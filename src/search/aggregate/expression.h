@@ -52,8 +52,9 @@ Result<Expression> ParseExpression(std::string_view text,
                                    FunctionRef<Result<size_t>(std::string_view)> find_column);
 
 // Adds the size of each value that it makes to *computed_bytes, and fails once that exceeds
-// kComputedBytesMax. As in RediSearch, a missing property is an error, except inside exists().
+// kComputedBytesMax, or `memory` cannot grow with it. As in RediSearch, a missing property is an
+// error, except inside exists().
 Result<Value> Compute(const Expression& expression, const Row& row, size_t* computed_bytes,
-                      StopCheck& stop);
+                      WorkingMemory& memory, StopCheck& stop);
 
 }  // namespace kiwi::search

@@ -10,7 +10,8 @@
 
 namespace kiwi::search {
 
-// Bounds the texts that the expressions make for one row.
+// Bounds the texts that the expressions make for one row, because no deadline interrupts a
+// function.
 inline constexpr size_t kComputedBytesMax = size_t{64} << 20;
 
 struct Function {

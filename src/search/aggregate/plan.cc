@@ -18,7 +18,7 @@ using Words = std::span<const std::string_view>;
 
 constexpr size_t kStepsMax = 256;
 constexpr size_t kColumnsMax = 1024;
-// Bounds the expressions and names, because a parsed expression takes fifty times its text.
+// Bounds the expressions and names, which take far more memory once they are parsed.
 constexpr size_t kPipelineBytesMax = size_t{256} << 10;
 
 std::string_view WithoutAt(std::string_view name) {
@@ -38,9 +38,10 @@ struct WrittenStep {
 
 class PlanParser {
  public:
-  PlanParser(const std::shared_ptr<const Schema>& schema, Words args)
+  PlanParser(const std::shared_ptr<const Schema>& schema, Words args, const ParseLimits& limits)
       : schema_(*schema), args_(args) {
     plan_.searches.emplace_back().schema = schema;
+    syntax_.limits = limits;
   }
 
   Result<Plan> ParseAggregate() {
@@ -340,13 +341,17 @@ class PlanParser {
         column.source = Source::kIndex;
     }
     KIWI_ASSIGN_OR_RETURN(const size_t added, AddColumn(std::move(column)));
-    if (auto returned = ResolveReturned(plan_.searches[0].schema, source, name))
+    if (auto returned = ResolveReturned(plan_.searches[0].schema, source, name)) {
+      // Each search gets a copy.
+      KIWI_RETURN_IF_ERROR(syntax_.limits.Charge(3 * returned->identifier.size()));
       fields_.emplace_back(added, std::move(*returned));
+    }
     return added;
   }
 
   // Expressions see only loaded and SORTABLE fields. The other steps load what they name.
   Result<size_t> FindColumn(std::string_view name, bool loads) {
+    KIWI_RETURN_IF_ERROR(syntax_.limits.Charge(0));
     if (const std::optional<size_t> known = FindNamed(name)) return *known;
     const std::optional<size_t> field = grouped_ ? std::nullopt : schema_.Find(name);
     const bool has_all = loads_all_ && !schema_.on_json;
@@ -367,6 +372,7 @@ class PlanParser {
     }
     if (bytes > kPipelineBytesMax)
       return Refusal("A pipeline is limited to {} bytes", kPipelineBytesMax);
+    KIWI_RETURN_IF_ERROR(syntax_.limits.Charge(kParsedBytesPerByte * bytes));
     while (!steps_.empty()) {
       const WrittenStep step = steps_.front();
       steps_.pop_front();
@@ -556,9 +562,9 @@ size_t Plan::FirstBlocking() const {
 }
 
 Result<Plan> ParsePlan(PlanKind kind, const std::shared_ptr<const Schema>& schema,
-                       std::span<const std::string_view> args) {
-  KIWI_RETURN_IF_ERROR(CheckRequestSize(args));
-  PlanParser parser(schema, args);
+                       std::span<const std::string_view> args, const ParseLimits& limits) {
+  KIWI_RETURN_IF_ERROR(AdmitArguments(args, limits));
+  PlanParser parser(schema, args, limits);
   if (kind == PlanKind::kHybrid) return parser.ParseHybrid();
   return kind == PlanKind::kTagValues ? parser.ParseTagValues() : parser.ParseAggregate();
 }

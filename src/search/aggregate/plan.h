@@ -100,6 +100,6 @@ enum class PlanKind : uint8_t { kAggregate, kHybrid, kTagValues };
 
 // `args` follow the name of the index.
 Result<Plan> ParsePlan(PlanKind kind, const std::shared_ptr<const Schema>& schema,
-                       std::span<const std::string_view> args);
+                       std::span<const std::string_view> args, const ParseLimits& limits = {});
 
 }  // namespace kiwi::search

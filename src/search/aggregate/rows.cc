@@ -52,8 +52,10 @@ class RowLoader {
         row_[i] = i == rest_ ? Value(Value::List()) : Value();
       }
       if (const std::string* const text = row_[i].text())
-        KIWI_RETURN_IF_ERROR(execution_.CheckRoom(bytes += text->size()));
+        KIWI_RETURN_IF_ERROR(execution_.MakeRoom(bytes += text->size()));
     }
+    if (!content.empty())
+      KIWI_RETURN_IF_ERROR(execution_.MakeRoom(bytes + BytesOfContent(content)));
     for (const auto& [name, text] : content) ReadDocument(name, text);
     return execution_.Add(row_);
   }
@@ -161,8 +163,9 @@ Status AddMatchedRows(const Plan& plan, const MatchedSegment& matched, Execution
   const Segment& segment = matched.segment;
   if (!plan.loaded.empty() && plan.loaded[0].source == Column::Source::kTags)
     return AddTagRows(segment.field(plan.loaded[0].position), matched.docs, execution, stop);
+  WorkingMemory memory(stop);
   const std::vector<double> scores =
-      ScoreAll(search, segment, matched.statistics, matched.docs, stop);
+      ScoreAll(search, segment, matched.statistics, matched.docs, memory, stop);
   Matcher matcher(*search.schema, segment, stop);
   RowLoader loader(plan, &execution);
   Content content;

@@ -123,34 +123,12 @@ void HighlightContent(const Request& request, json::Meter& meter, StopCheck& sto
   }
 }
 
-}  // namespace
-
-std::string EncodeContent(const Content& content) {
-  std::string out;
-  for (const auto& [name, value] : content) {
-    PutLengthPrefixed(&out, name);
-    PutLengthPrefixed(&out, value);
-  }
-  return out;
-}
-
-bool DecodeContent(std::string_view in, Content* content) {
-  while (!in.empty()) {
-    std::string_view name;
-    std::string_view value;
-    if (!GetLengthPrefixed(&in, &name) || !GetLengthPrefixed(&in, &value)) return false;
-    content->emplace_back(name, value);
-  }
-  return true;
-}
-
-Result<Content> ContentOfHash(const Request& request, const Hit& hit,
-                              std::span<const keyspace::HashField> fields, StopCheck& stop,
-                              size_t bytes_max) {
+Content SelectFromHash(const Request& request, const Hit& hit,
+                       std::span<const keyspace::HashField> fields, StopCheck& stop,
+                       json::Meter& meter) {
   const size_t names = fields.size() + (request.returned ? request.returned->size() : 0);
-  if (!stop.Spend(32 * names)) return stop.status();
+  if (!stop.Spend(32 * names)) return {};
   Content content = DistanceContent(request, hit);
-  json::Meter meter(kContentWorkMax, static_cast<int64_t>(bytes_max));
   if (request.returned) {
     std::map<std::string_view, std::optional<std::string_view>> values;
     for (const ReturnedField& returned : *request.returned) values[returned.identifier];
@@ -176,15 +154,12 @@ Result<Content> ContentOfHash(const Request& request, const Hit& hit,
     }
   }
   if (request.highlight) HighlightContent(request, meter, stop, &content);
-  KIWI_RETURN_IF_ERROR(stop.status());
-  KIWI_RETURN_IF_ERROR(meter.status());
   return content;
 }
 
-Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
-                              StopCheck& stop, size_t bytes_max) {
+Content SelectFromJson(const Request& request, const Hit& hit, json::Value document,
+                       StopCheck& stop, json::Meter& meter) {
   Content content = DistanceContent(request, hit);
-  json::Meter meter(kContentWorkMax, static_cast<int64_t>(bytes_max));
   if (request.returned) {
     for (const ReturnedField& returned : *request.returned) {
       AddMatches(request, returned.name, *returned.path, document, meter, stop, &content);
@@ -197,9 +172,70 @@ Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Valu
     if (request.marks_json_types) text.insert(text.begin(), kJsonText);
     content.emplace_back("$", request.all_json_matches ? "[" + text + "]" : std::move(text));
   }
-  KIWI_RETURN_IF_ERROR(stop.status());
-  KIWI_RETURN_IF_ERROR(meter.status());
   return content;
+}
+
+// Runs `select`, which may take `document_bytes` and whatever its meter allows. RETURN and
+// HIGHLIGHT can multiply a document, and a meter cannot ask the account. So each attempt reserves a
+// larger allowance.
+Result<Content> SelectWithinMemory(size_t document_bytes, size_t bytes_max, StopCheck& stop,
+                                   FunctionRef<Content(json::Meter&)> select) {
+  bytes_max = std::min<size_t>(bytes_max, json::Meter::kBytesMax);
+  WorkingMemory memory(stop);
+  for (size_t allowance = 16'384 + document_bytes / 4; memory.GrowTo(document_bytes + allowance);
+       allowance *= 4) {
+    json::Meter meter(kContentWorkMax, static_cast<int64_t>(std::min(allowance, bytes_max)));
+    Content content = select(meter);
+    if (stop.stopped()) break;
+    if (!meter.exhausted()) return content;
+    if (allowance >= bytes_max || meter.work_done() > kContentWorkMax) return meter.status();
+  }
+  return stop.status();
+}
+
+}  // namespace
+
+std::string EncodeContent(const Content& content) {
+  std::string out;
+  for (const auto& [name, value] : content) {
+    PutLengthPrefixed(&out, name);
+    PutLengthPrefixed(&out, value);
+  }
+  return out;
+}
+
+bool DecodeContent(std::string_view in, Content* content) {
+  while (!in.empty()) {
+    std::string_view name;
+    std::string_view value;
+    if (!GetLengthPrefixed(&in, &name) || !GetLengthPrefixed(&in, &value)) return false;
+    content->emplace_back(name, value);
+  }
+  return true;
+}
+
+size_t BytesOfContent(const Content& content) {
+  size_t bytes = sizeof(Content) + content.capacity() * sizeof(Content::value_type);
+  for (const auto& [name, value] : content) bytes += name.size() + value.size();
+  return bytes;
+}
+
+Result<Content> ContentOfHash(const Request& request, const Hit& hit,
+                              std::span<const keyspace::HashField> fields, StopCheck& stop,
+                              size_t bytes_max) {
+  size_t bytes = 2 * sizeof(Content::value_type) * fields.size();
+  for (const keyspace::HashField& field : fields) bytes += field.field.size() + field.value.size();
+  return SelectWithinMemory(
+      (request.highlight ? 3 : 1) * bytes, bytes_max, stop,
+      [&](json::Meter& meter) { return SelectFromHash(request, hit, fields, stop, meter); });
+}
+
+Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
+                              StopCheck& stop, size_t bytes_max) {
+  constexpr size_t kTextBytesPerByte = 6;  // See json::ToText.
+  return SelectWithinMemory(
+      kTextBytesPerByte * document.packed().size(), bytes_max, stop,
+      [&](json::Meter& meter) { return SelectFromJson(request, hit, document, stop, meter); });
 }
 
 }  // namespace kiwi::search

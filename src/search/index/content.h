@@ -4,6 +4,7 @@
 
 #include <bitset>
 #include <cstddef>
+#include <cstdint>
 #include <span>
 #include <string>
 #include <string_view>
@@ -45,15 +46,16 @@ struct MatchedSegment {
 std::string EncodeContent(const Content& content);
 [[nodiscard]] bool DecodeContent(std::string_view in, Content* content);
 
-inline constexpr size_t kContentBytesMax = size_t{512} << 20;
+// Returns the memory that the caller of the following functions must reserve to keep their result.
+size_t BytesOfContent(const Content& content);
 
 // `fields` are the live fields of the hash. With RETURN, those that request.returned identifies are
 // enough. Fails if it is stopped, or if the values of RETURN exceed `bytes_max`.
 Result<Content> ContentOfHash(const Request& request, const Hit& hit,
                               std::span<const keyspace::HashField> fields, StopCheck& stop,
-                              size_t bytes_max = kContentBytesMax);
+                              size_t bytes_max = SIZE_MAX);
 // Fails if it is stopped, or if the paths of RETURN are too expensive.
 Result<Content> ContentOfJson(const Request& request, const Hit& hit, json::Value document,
-                              StopCheck& stop, size_t bytes_max = kContentBytesMax);
+                              StopCheck& stop, size_t bytes_max = SIZE_MAX);
 
 }  // namespace kiwi::search

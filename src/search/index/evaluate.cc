@@ -67,6 +67,11 @@ class Scorer {
     if (count > 0) Add(request.query.filter, matches, schema_.score);
   }
 
+  // Returns the memory that the caller must reserve for a scorer of `count` matches.
+  static size_t BytesFor(const Segment& segment, size_t count) {
+    return sizeof(uint32_t) * segment.size() + (sizeof(Tally) + 2 * sizeof(DocId)) * count;
+  }
+
   double score(DocId match) const { return tallies_[places_[match]].score; }
 
  private:
@@ -81,6 +86,8 @@ class Scorer {
     weight = std::min(weight * clause.weight, 1e100);
     if (clause.scored >= 0) return AddTerms(clause, docs, weight);
     std::optional<Bitmap> narrowed;
+    WorkingMemory memory(stop_);
+    if (!memory.Grow(docs.memory_bytes())) return;
     if (clause.kind == Clause::Kind::kAnd || clause.kind == Clause::Kind::kPhrase) {
       narrowed = matcher_.Match(clause);
       narrowed->Intersect(docs);
@@ -182,6 +189,8 @@ class Ranker {
 
   // `depth` must be between 1 and the number of matches.
   std::vector<Hit> Best(size_t depth) {
+    WorkingMemory memory(stop_);
+    if (!memory.Grow(2 * sizeof(Hit) * depth)) return {};  // Half of it is for `best`.
     BestDocs best(depth);
     const auto offer_all = [&](auto rank_of) {
       matches_.ForEach([&](DocId doc) {
@@ -208,10 +217,11 @@ class Ranker {
       });
     }
     std::vector<Hit> hits;
-    for (const DocId doc : best.Take()) {
-      const Hit& hit = hits.emplace_back(HitOf(doc));
-      const auto* const text = std::get_if<std::string>(&hit.sort_key);
-      if (!stop_.Spend(32 + (hit.key.size() + (text != nullptr ? text->size() : 0)) / 16)) break;
+    const std::vector<DocId> docs = best.Take();
+    hits.reserve(docs.size());
+    for (const DocId doc : docs) {
+      const size_t text_bytes = hits.emplace_back(HitOf(doc)).memory_bytes() - sizeof(Hit);
+      if (!memory.Grow(text_bytes) || !stop_.Spend(32 + text_bytes / 16)) break;
     }
     return hits;
   }
@@ -309,9 +319,13 @@ bool NeedsScores(const Request& request) {
 }
 
 std::vector<double> ScoreAll(const Request& request, const Segment& segment,
-                             const Statistics& statistics, const Bitmap& matches, StopCheck& stop) {
+                             const Statistics& statistics, const Bitmap& matches,
+                             WorkingMemory& memory, StopCheck& stop) {
   std::vector<double> scores;
   if (!NeedsScores(request)) return scores;
+  const size_t count = matches.Count();
+  if (!memory.Grow(Scorer::BytesFor(segment, count) + sizeof(double) * count)) return scores;
+  scores.reserve(count);
   const Scorer scorer(request, segment, statistics, matches, stop);
   matches.ForEach([&](DocId doc) {
     scores.push_back(scorer.score(doc));
@@ -348,6 +362,12 @@ Matches::Matches(Bitmap docs, size_t count, std::vector<Hit> hits)
   for (uint32_t i = 0; i < hits_.size(); ++i) ranking_.push_back({hits_[i].doc, i});
 }
 
+size_t Matches::memory_bytes() const {
+  size_t bytes = docs_.memory_bytes();
+  for (const Hit& hit : hits_) bytes += hit.memory_bytes() + sizeof(Rank);
+  return bytes;
+}
+
 void Matches::Mask(DocId doc) {
   if (!docs_.Has(doc)) return;
   docs_.Remove(doc);
@@ -376,7 +396,9 @@ Result<Matches> Evaluate(const Request& request, const SegmentView& view,
     docs.Intersect(view.segment->field(query.distances[0].range.fields[0]).present);
   const size_t count = docs.Count();
   std::vector<Hit> hits;
-  if (count > 0 && depth > 0 && !stop.stopped()) {
+  WorkingMemory scores(stop);
+  if (count > 0 && depth > 0 &&
+      scores.Grow(NeedsScores(request) ? Scorer::BytesFor(*view.segment, count) : 0)) {
     hits = Ranker(request, view, statistics, docs, count, stop).Best(std::min(depth, count));
   }
   KIWI_RETURN_IF_ERROR(stop.status());

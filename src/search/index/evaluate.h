@@ -43,6 +43,7 @@ class Matches {
   void Mask(DocId doc);
   size_t count() const { return count_; }
   const Bitmap& docs() const { return docs_; }
+  size_t memory_bytes() const;  // Takes a pass over the hits.
 
   // Removes the masked hits from the ranking, and returns true if it has the best n matches, or
   // all. Otherwise evaluate again, with a greater depth or more dead documents.
@@ -67,12 +68,14 @@ class Matches {
 };
 
 // Finds all live matches, and ranks the best `depth` of them. Fails only if it is stopped.
+// The caller must reserve the memory of a result that it keeps.
 Result<Matches> Evaluate(const Request& request, const SegmentView& view,
                          const Statistics& statistics, size_t depth, StopCheck& stop);
 
 // Returns the score of each match in the order of their numbers, or nothing if the request needs no
-// scores. The result is incomplete once `stop` has fired.
+// scores. The result is incomplete once `stop` has fired. Its size is added to `memory`.
 std::vector<double> ScoreAll(const Request& request, const Segment& segment,
-                             const Statistics& statistics, const Bitmap& matches, StopCheck& stop);
+                             const Statistics& statistics, const Bitmap& matches,
+                             WorkingMemory& memory, StopCheck& stop);
 
 }  // namespace kiwi::search

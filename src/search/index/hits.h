@@ -15,6 +15,11 @@
 namespace kiwi::search {
 
 struct Hit {
+  size_t memory_bytes() const {
+    const auto* const text = std::get_if<std::string>(&sort_key);
+    return sizeof(Hit) + key.size() + (text != nullptr ? text->size() : 0);
+  }
+
   std::string key;
   double score = 0;
   std::optional<float> distance;

@@ -108,6 +108,9 @@ bool MatchesWord(const Schema& schema, const Clause& clause, size_t field, std::
 }
 
 Bitmap Matcher::Match(const Clause& clause) {
+  // Each level of the query holds up to two bitmaps. After a refusal, no level descends further.
+  WorkingMemory bitmaps(stop_);
+  if (!bitmaps.Grow(segment_.size() / 4)) return Bitmap(segment_.size());
   if (clause.kind == Clause::Kind::kAnd) return Intersection(clause);
   if (clause.kind == Clause::Kind::kAll) return Bitmap::Full(segment_.size());
   Bitmap matches(segment_.size());
@@ -193,6 +196,10 @@ void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, size_t places
         return;
       index.ForEachPosting(term, [&](DocId doc, std::string_view positions) {
         if (!docs.Has(doc) || places->size() > places_max) return;
+        constexpr size_t kPlaceBytes = 96;  // Includes the windows of AddNear.
+        if (!places_memory_.GrowTo(kPlaceBytes *
+                                   (places->size() + positions.size() + seen->size())))
+          return;
         uint64_t position = uint64_t{field} << 40;
         for (const char* at = positions.data(); at != positions.data() + positions.size();)
           places->emplace_back(doc, position += TakeTrustedVarint(&at));
@@ -206,6 +213,8 @@ void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
   constexpr size_t kPlacesMax = 500'000;
   const auto has_words = [this](const Clause& child) { return HasWords(schema_, child); };
   if (std::ranges::count_if(all.children, has_words) < 2) return;
+  WorkingMemory memory(stop_);
+  if (!memory.Grow(2 * sizeof(DocId) * docs->Count())) return;
   std::vector<DocId> candidates;
   docs->ForEach([&candidates](DocId doc) {
     candidates.push_back(doc);
@@ -353,7 +362,9 @@ void Matcher::AddPhrase(const Clause& phrase, Bitmap* out) {
       if (!term || !stop_.Spend(64 + 2 * index.postings[*term].size())) break;
       auto next = earlier.begin();
       index.ForEachPosting(*term, [&](DocId doc, std::string_view positions) {
-        if (!candidates.Has(doc)) return;
+        if (!candidates.Has(doc) ||
+            !places_memory_.GrowTo(3 * sizeof(starts[0]) * (starts.size() + positions.size())))
+          return;
         uint32_t position = 0;
         for (const char* at = positions.data(); at != positions.data() + positions.size();) {
           position += TakeTrustedVarint(&at);

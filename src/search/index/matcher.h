@@ -63,6 +63,7 @@ class Matcher {
   const Schema& schema_;
   const Segment& segment_;
   StopCheck& stop_;
+  WorkingMemory places_memory_{stop_};  // For the longest list of word positions so far.
 };
 
 }  // namespace kiwi::search

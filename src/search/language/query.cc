@@ -19,6 +19,7 @@
 #include "search/language/query.h"
 
 #include <algorithm>
+#include <bitset>
 #include <cmath>
 #include <cstddef>
 #include <cstdint>
@@ -85,6 +86,15 @@ Kind KindOfPattern(bool star_before, bool star_after) {
   return star_after ? Kind::kPrefix : Kind::kTerm;
 }
 
+using FieldSet = std::bitset<kFieldsMax + 1>;  // The last bit stands for unknown fields.
+
+// An empty list admits all fields.
+FieldSet AdmittedFields(std::span<const uint16_t> fields) {
+  FieldSet admitted;
+  for (const uint16_t field : fields) admitted.set(field);
+  return fields.empty() ? ~admitted : admitted;
+}
+
 // Parses one query. After the first error, the rest of the text counts as empty, so that all loops
 // end, and the clauses that are returned have no meaning.
 class QueryParser {
@@ -99,6 +109,7 @@ class QueryParser {
     if (Take("=>")) ParseNearest();
     SkipSeparators();
     if (!rest_.empty()) FailSyntax();
+    Hold(0);
     KIWI_RETURN_IF_ERROR(error_);
     return std::move(query_);
   }
@@ -117,12 +128,17 @@ class QueryParser {
     Fail(Refusal("{} at offset {} near {}", what, rest_.data() - text_.data(), near.substr(0, 32)));
   }
   void FailSyntax() { FailAt("Syntax error", rest_); }
+  void Hold(size_t bytes) {
+    if (!error_.ok()) return;
+    if (Status held = syntax_.limits.Charge(bytes); !held.ok()) Fail(std::move(held));
+  }
   void Charge(size_t bytes) {
     bytes_ += bytes;
-    if (bytes_ <= kQueryBytesMax) return;
+    if (bytes_ <= kQueryBytesMax) return Hold(3 * bytes);  // A word, its stem, and a scratch copy.
     Fail(Refusal("A query with its parameters is limited to {} bytes", kQueryBytesMax));
   }
   void CountClause() {
+    Hold(3 * sizeof(Clause) + sizeof(uint16_t) * schema_.fields.size());  // Vectors double.
     if (++clauses_ > kQueryClausesMax) {
       Fail(Refusal("A query is limited to {} clauses", kQueryClausesMax));
     }
@@ -426,11 +442,9 @@ class QueryParser {
     if (kind == Kind::kTerm && schema_.IsStopword(word)) return {};
     Clause clause{.kind = kind, .text = std::move(word)};
     for (const uint16_t field : scope) CheckField(field, FieldType::kText);
+    const FieldSet admitted = AdmittedFields(scope) & AdmittedFields(syntax_.fields);
     for (size_t i = 0; i < schema_.fields.size(); ++i) {
-      const auto admits = [i](const Scope& fields) {
-        return fields.empty() || std::ranges::count(fields, i) != 0;
-      };
-      if (schema_.fields[i].type == FieldType::kText && admits(scope) && admits(syntax_.fields))
+      if (schema_.fields[i].type == FieldType::kText && admitted[i])
         clause.fields.push_back(static_cast<uint16_t>(i));
     }
     if (clause.text.empty()) CheckEmptyIsIndexed(clause.fields);
@@ -578,6 +592,7 @@ class QueryParser {
                   "match index's expected size ({}).",
                   blob.size(), field.vector.blob_bytes()));
     }
+    Hold(sizeof(float) * field.vector.dimensions);
     if (!error_.ok()) return {};
     std::vector<float> vector;
     if (!DecodeVector(field.vector, blob, &vector))
@@ -669,13 +684,14 @@ class QueryParser {
   size_t clauses_ = 0;
 };
 
-void ExplainClause(const Schema& schema, const Clause& clause, size_t depth, std::string* out) {
+Status ExplainClause(const Schema& schema, const Clause& clause, size_t depth,
+                     const ParseLimits& limits, std::string* out) {
   constexpr std::string_view kKindNames[] = {
       "<WILDCARD>", "<empty>", "INTERSECT", "UNION",  "NOT",       "OPTIONAL",
       "EXACT",      "TERM",    "PREFIX",    "SUFFIX", "INFIX",     "FUZZY",
       "WILDCARD",   "NUMERIC", "GEO",       "VECTOR", "ISMISSING", "IDS"};
   // The indentation and the fields would multiply the size of a query.
-  if (out->size() > kQueryBytesMax) return;
+  if (out->size() > kQueryBytesMax) return {};
   const std::string indent(2 * depth, ' ');
   std::string line = indent;
   for (const uint16_t field : clause.fields)
@@ -684,13 +700,40 @@ void ExplainClause(const Schema& schema, const Clause& clause, size_t depth, std
       .append(kKindNames[static_cast<size_t>(clause.kind)]);
   if (!clause.text.empty()) line += "{" + clause.text + "}";
   if (clause.kind == Kind::kRange) line += fmt::format(" [{} {}]", clause.min, clause.max);
-  if (clause.children.empty() || clause.kind == Kind::kKeys) return void(*out += line + "\n");
-  *out += line + " {\n";
-  for (const Clause& child : clause.children) ExplainClause(schema, child, depth + 1, out);
+  KIWI_RETURN_IF_ERROR(limits.Charge(2 * (line.size() + indent.size())));
+  const bool is_leaf = clause.children.empty() || clause.kind == Kind::kKeys;
+  out->append(line).append(is_leaf ? "\n" : " {\n");
+  if (is_leaf) return {};
+  for (const Clause& child : clause.children)
+    KIWI_RETURN_IF_ERROR(ExplainClause(schema, child, depth + 1, limits, out));
   *out += indent + "}\n";
+  return {};
 }
 
 }  // namespace
+
+Status QueryTimedOut() { return {StatusCode::kAborted, "Timeout limit was reached"}; }
+
+Status QueryLacksMemory() {
+  return {StatusCode::kUnavailable, std::string(memory::kNoRoomError) +
+                                        "; simplify the query, or ask for fewer results or fields. "
+                                        "To export documents, list their "
+                                        "keys with `FT.AGGREGATE index query LOAD 1 @__key "
+                                        "WITHCURSOR`, and read them with HGETALL or JSON.GET"};
+}
+
+Status ParseLimits::Hold(size_t bytes) const {
+  return memory == nullptr || memory->TryGrow(bytes) ? Status() : QueryLacksMemory();
+}
+
+Status ParseLimits::Charge(size_t bytes) const {
+  // A small query that has waited until its deadline goes on, and reports what it has waited for.
+  constexpr size_t kUntimedBytes = size_t{256} << 10;
+  KIWI_RETURN_IF_ERROR(Hold(bytes));
+  return memory != nullptr && memory->bytes() > kUntimedBytes && expired(timeout_ms)
+             ? QueryTimedOut()
+             : Status();
+}
 
 std::string QuoteField(std::string_view name) {
   std::string quoted = "@";
@@ -698,10 +741,11 @@ std::string QuoteField(std::string_view name) {
   return quoted;
 }
 
-std::string Explain(const Schema& schema, const Query& query) {
+Result<std::string> Explain(const Schema& schema, const Query& query, const ParseLimits& limits) {
   std::string text = query.nearest ? fmt::format("VECTOR K={} {{\n", query.nearest->k) : "";
-  ExplainClause(schema, query.filter, query.nearest ? 1 : 0, &text);
-  return query.nearest ? text + "}\n" : text;
+  KIWI_RETURN_IF_ERROR(ExplainClause(schema, query.filter, query.nearest ? 1 : 0, limits, &text));
+  if (query.nearest) text += "}\n";
+  return text;
 }
 
 void Normalize(std::span<float> vector) {

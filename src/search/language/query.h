@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
 #include <span>
@@ -10,6 +11,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "base/status.h"
 #include "search/language/schema.h"
 
@@ -19,6 +21,24 @@ inline constexpr int kQueryDepthMax = 256;
 inline constexpr size_t kQueryClausesMax = 65'536;
 inline constexpr size_t kQueryBytesMax = size_t{16} << 20;  // Counts each use of a parameter.
 inline constexpr size_t kNeighboursMax = 10'000;            // Bounds KNN's k.
+inline constexpr int64_t kDefaultTimeoutMs = 5'000;
+
+// The replies to a query that is out of time, and to one that the memory account has refused.
+Status QueryTimedOut();
+Status QueryLacksMemory();
+
+// The memory and the time of a parser. By default, both are unlimited. Not thread-safe.
+struct ParseLimits {
+  // Adds `bytes` to the reservation, or fails with QueryLacksMemory.
+  Status Hold(size_t bytes) const;
+  // Works like Hold, and also fails if a large query is out of time. Call this only once all
+  // options are read, because TIMEOUT may be the last.
+  Status Charge(size_t bytes) const;
+
+  memory::Reservation* memory = nullptr;  // Keep it for as long as the parser's result.
+  std::function<bool(int64_t timeout_ms)> expired = {};  // Must be set if `memory` is.
+  int64_t timeout_ms = kDefaultTimeoutMs;
+};
 
 using Parameters = std::map<std::string_view, std::string_view>;
 
@@ -97,12 +117,13 @@ struct Syntax {
   std::vector<uint16_t> fields;  // The fields of the words without one. Empty: all TEXT fields.
   std::optional<uint32_t> slop;  // These are the defaults of each intersection.
   bool in_order = false;
+  ParseLimits limits;
 };
 
 // Returns "@" and the name, escaped for the text of a query.
 std::string QuoteField(std::string_view name);
 // Returns the text of FT.EXPLAIN, which has a line for each clause.
-std::string Explain(const Schema& schema, const Query& query);
+Result<std::string> Explain(const Schema& schema, const Query& query, const ParseLimits& limits);
 
 // Scales a vector to the length 1, unless it is zero.
 void Normalize(std::span<float> vector);

@@ -155,7 +155,7 @@ bool NamesDistance(const Query& query, std::string_view name) {
   return !query.distances.empty() && query.distances[0].name == name;
 }
 
-Status ParseReturned(Arguments args, Request* request) {
+Status ParseReturned(Arguments args, const ParseLimits& limits, Request* request) {
   request->no_content |= args.empty();
   request->returned.emplace();
   std::set<std::string_view> names;
@@ -171,9 +171,12 @@ Status ParseReturned(Arguments args, Request* request) {
     if (bytes > kReturnedBytesMax)
       return Refusal("RETURN is limited to {} bytes", kReturnedBytesMax);
     if (!names.insert(name).second) continue;
+    if (request->schema->on_json)
+      KIWI_RETURN_IF_ERROR(limits.Charge(kParsedBytesPerByte * source.size()));
     if (NamesDistance(request->query, source)) {
       request->distance_names.emplace_back(name);
     } else if (auto field = ResolveReturned(request->schema, source, name)) {
+      KIWI_RETURN_IF_ERROR(limits.Charge(field->identifier.size()));
       request->returned->push_back(std::move(*field));
     }
   }
@@ -221,11 +224,11 @@ std::optional<ReturnedField> ResolveReturned(const std::shared_ptr<const Schema>
   return returned;
 }
 
-Status CheckRequestSize(std::span<const std::string_view> args) {
+Status AdmitArguments(std::span<const std::string_view> args, const ParseLimits& limits) {
   // With shards, each gets a copy of the arguments, even of those that have no effect.
   size_t bytes = 0;
   for (const std::string_view argument : args) bytes += argument.size();
-  if (bytes <= kQueryBytesMax) return {};
+  if (bytes <= kQueryBytesMax) return limits.Hold(bytes + 2 * sizeof(Clause) * args.size());
   return Refusal("A query with its options is limited to {} bytes", kQueryBytesMax);
 }
 
@@ -245,6 +248,7 @@ Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Reques
   } else if (option == "TIMEOUT") {
     KIWI_ASSIGN_OR_RETURN(const size_t ms, args.Integer(option, 0, INT64_MAX));
     request->timeout_ms = ms == 0 ? kTimeoutMsMax : std::min<int64_t>(ms, kTimeoutMsMax);
+    syntax->limits.timeout_ms = request->timeout_ms;
   } else if (option == "DIALECT") {
     KIWI_ASSIGN_OR_RETURN(syntax->dialect, args.Integer(option, 1, 4));
     request->all_json_matches = syntax->dialect >= 3;
@@ -269,13 +273,15 @@ Status SetQuery(std::string_view text, const Syntax& syntax, Request* request) {
 }
 
 Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
-                             std::span<const std::string_view> arguments) {
-  KIWI_RETURN_IF_ERROR(CheckRequestSize(arguments));
+                             std::span<const std::string_view> arguments,
+                             const ParseLimits& limits) {
+  KIWI_RETURN_IF_ERROR(AdmitArguments(arguments, limits));
   Request request;
   request.schema = std::move(schema);
   Arguments args(arguments);
   KIWI_ASSIGN_OR_RETURN(const std::string_view text, args.Text("the query"));
   PendingOptions pending;
+  pending.syntax.limits = limits;
   while (!args.empty()) KIWI_RETURN_IF_ERROR(ParseSearchOption(args, &request, &pending));
   KIWI_RETURN_IF_ERROR(SetQuery(text, pending.syntax, &request));
 
@@ -289,7 +295,8 @@ Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
     KIWI_RETURN_IF_ERROR(CheckScorer(request));
   if (request.sort) KIWI_RETURN_IF_ERROR(ResolveSort(pending.sort_name, &request));
   if (pending.returned) {
-    KIWI_RETURN_IF_ERROR(ParseReturned(Arguments(*pending.returned), &request));
+    KIWI_RETURN_IF_ERROR(
+        ParseReturned(Arguments(*pending.returned), pending.syntax.limits, &request));
   } else if (!query.distances.empty()) {
     request.distance_names.push_back(query.distances[0].name);
   }

@@ -19,7 +19,8 @@
 namespace kiwi::search {
 
 inline constexpr size_t kResultsEndMax = 1'000'000;  // Bounds the offset plus the count of LIMIT.
-inline constexpr int64_t kDefaultTimeoutMs = 5'000;
+// A parsed JSON path or expression takes at most so many times the size of its text.
+inline constexpr size_t kParsedBytesPerByte = 100;
 
 inline constexpr char kJsonNumber = '#';
 inline constexpr char kJsonText = '$';
@@ -73,11 +74,13 @@ struct Request {
 
 // `args` begins with the query. Takes time linear in the arguments.
 Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
-                             std::span<const std::string_view> args);
+                             std::span<const std::string_view> args,
+                             const ParseLimits& limits = {});
 
 // --- for the parsers of all commands with a query ---
 
-Status CheckRequestSize(std::span<const std::string_view> args);
+// Checks the size of the arguments, and reserves the memory for the options' copies of them.
+Status AdmitArguments(std::span<const std::string_view> args, const ParseLimits& limits);
 // Reads the values of an option that these commands share. Returns false for any other option.
 Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Request* request,
                               Syntax* syntax);

@@ -10,6 +10,8 @@
 #include <tuple>
 #include <utility>
 
+#include "base/function_ref.h"
+#include "base/memory_account.h"
 #include "base/mutex.h"
 #include "base/rpc/rpc.h"
 #include "base/runtime/runtime.h"
@@ -55,14 +57,15 @@ class Cursors {
   }
 
   // Returns the first page of a final result, and keeps the rest. Fails with the error for the
-  // client if the node holds too many cursors. A call that runs again, because it has met expired
-  // keys, replaces its earlier cursor.
+  // client if the node holds too many cursors, or lacks the memory. A call that runs again, because
+  // it has met expired keys, replaces its earlier cursor.
   Result<CursorPage> Open(Table table, CallId call, std::string owner, const CursorOptions& options,
                           uint32_t shard) KIWI_EXCLUDES(mu_);
   CursorPage ReadHere(const CursorRequest& request) KIWI_EXCLUDES(mu_);
   // Asks the other members too, so the caller must be able to wait.
   CursorPage Read(const CursorRequest& request);
-  // Call this several times a second. Never blocks.
+  // Drops the cursors whose MAXIDLE has passed, which is shortened while they starve other requests
+  // of memory. Call this several times a second. Never blocks.
   void DropIdle() KIWI_EXCLUDES(mu_);
 
  private:
@@ -78,11 +81,14 @@ class Cursors {
   };
 
   Table TakePage(Cursor* cursor) const;
+  void DropIf(FunctionRef<bool(const Cursor&)> drops) KIWI_REQUIRES(mu_);
 
   peers::PeerCalls& peers_;
   runtime::Runtime& runtime_;
   Mutex mu_;
   std::map<uint64_t, Cursor> cursors_ KIWI_GUARDED_BY(mu_);
+  // One reservation for all rows, so that small cursors cannot fill the pool for small requests.
+  memory::Reservation memory_ KIWI_GUARDED_BY(mu_){memory::Use::kCursors};
 };
 
 }  // namespace kiwi::search

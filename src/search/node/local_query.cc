@@ -49,6 +49,11 @@ constexpr size_t kShardOffsetMax = 10'000;
 
 int64_t QueryClockNs() { return SystemClock().MonotonicNs(); }
 
+// Every field may name the same value.
+size_t BytesToCopyChanged(const Schema& schema, const Object& object) {
+  return 2 * std::min(kIndexedBytesMax, schema.fields.size() * object.memory_bytes());
+}
+
 // Advances `ranks` past the next `count` hits of the merged rankings, in logarithmic time. Each
 // round looks `step` hits ahead in every ranking. The best of those hits has fewer than `step`
 // before it in each ranking, so it is among the next `count`.
@@ -81,14 +86,18 @@ using WantedFields = std::optional<std::unordered_set<std::string_view>>;
 // cursor, no stripe may be locked while it is used or destroyed.
 class HeldDocument {
  public:
-  HeldDocument() = default;  // A hash without fields.
-  HeldDocument(const Db& db, const Object& object, const WantedFields* wanted, bool by_cursor)
-      : wanted_(wanted) {
+  // Makes a hash without fields.
+  explicit HeldDocument(StopCheck& stop) : memory_(stop) { memory_.Grow(kEntryBytes); }
+  // The copy is incomplete if `stop` fires.
+  HeldDocument(const Db& db, const Object& object, const WantedFields* wanted, bool by_cursor,
+               StopCheck& stop)
+      : wanted_(wanted), memory_(stop) {
+    if (!memory_.Grow(by_cursor ? 4 * kEntryBytes : kEntryBytes)) return;
     if (object.type() == keyspace::Type::kJson) {
       const std::string_view block = keyspace::JsonOf(object).packed();
       if (by_cursor) {
         json_ = std::make_unique<keyspace::StringCursor>(db.keyspace(), object, 0, block.size());
-      } else {
+      } else if (memory_.Grow(block.size())) {
         bytes_ = block;
       }
     } else if (by_cursor) {
@@ -103,8 +112,10 @@ class HeldDocument {
   // Call this at most once.
   Result<Content> TakeContent(const Request& request, const Hit& hit, StopCheck& stop,
                               size_t bytes_max) {
-    if (json_ != nullptr) json_->AppendTo(&bytes_);
+    if (json_ != nullptr && memory_.Grow(json_->size())) json_->AppendTo(&bytes_);
     if (hash_ != nullptr) hash_->ForEach([this](keyspace::HashField f) { Keep(f); });
+    KIWI_RETURN_IF_ERROR(stop.status());
+    WorkingMemory memory = std::move(memory_);
     const std::string bytes = std::move(bytes_);
     if (request.schema->on_json)
       return bytes.empty()
@@ -114,19 +125,25 @@ class HeldDocument {
     std::string_view rest = bytes;
     for (keyspace::HashField f;
          GetLengthPrefixed(&rest, &f.field) && GetLengthPrefixed(&rest, &f.value);) {
+      if (!memory.Grow(2 * sizeof(f))) return stop.status();
       fields.push_back(f);
     }
     return ContentOfHash(request, hit, fields, stop, bytes_max);
   }
 
  private:
+  static constexpr size_t kEntryBytes = 128;  // This object as an entry of a map.
+
   void Keep(keyspace::HashField field) {
     if (*wanted_ && !(*wanted_)->contains(field.field)) return;
+    // Strings double.
+    if (!memory_.Grow(2 * (field.field.size() + field.value.size() + 2))) return;
     PutLengthPrefixed(&bytes_, field.field);
     PutLengthPrefixed(&bytes_, field.value);
   }
 
   const WantedFields* wanted_ = nullptr;
+  WorkingMemory memory_;
   std::string bytes_;  // The packed JSON value, or the names and values of the hash's fields.
   std::unique_ptr<keyspace::StringCursor> json_;
   std::unique_ptr<keyspace::HashCursor> hash_;
@@ -174,11 +191,10 @@ class LocalQuery {
 
   // Step 4 has these two forms.
   Result<Answer> Rank() {
-    for (const Part& part : view_) Collect(evaluated_.at(part.segment.get()).matches);
-    KIWI_RETURN_IF_ERROR(EvaluateChanged([this](const Segment&, const Matches& matches) {
-      Collect(matches);
-      return Status();
-    }));
+    for (const Part& part : view_)
+      KIWI_RETURN_IF_ERROR(Collect(evaluated_.at(part.segment.get()).matches));
+    KIWI_RETURN_IF_ERROR(EvaluateChanged(
+        [this](const Segment&, const Matches& matches) { return Collect(matches); }));
     return MakeAnswer();
   }
   Result<SlotBits> Visit(FunctionRef<Status(const MatchedSegment&)> visit) {
@@ -201,6 +217,7 @@ class LocalQuery {
     Part part;
     int64_t expiry_ms;
     Matches matches;
+    WorkingMemory memory;
     // The documents that were masked although they were live. The indexer keeps such an entry if
     // its key has changed back, or has only got another expiry time.
     std::vector<DocId> masked = {};
@@ -240,9 +257,10 @@ class LocalQuery {
   // Step 3. Leaves *taken false if new segments take longer than `locked_ns` to evaluate.
   Status TakeMoment(const Db& db, int64_t locked_ns, bool* taken) {
     KIWI_RETURN_IF_ERROR(Observe(db));
-    StopCheck brief([end_ns = QueryClockNs() + locked_ns] { return QueryClockNs() >= end_ns; });
+    StopCheck brief([end_ns = QueryClockNs() + locked_ns] { return QueryClockNs() >= end_ns; },
+                    options_.memory);
     *taken = EvaluateView(brief).ok() && (!watch_ || has_copies_);
-    if (!*taken) return {};
+    if (!*taken) return stop_.status();
     std::vector<std::string> revived = FindRevived();
     KIWI_RETURN_IF_ERROR(CopyChanged(db, &revived, /*keeps_entries=*/false));
     index_.EndUrge();
@@ -271,6 +289,13 @@ class LocalQuery {
     return Lags();
   }
 
+  // The query needs no memory for a changed document once the indexer has taken it, so it waits.
+  Status ChangedLackMemory() {
+    return {TooMuchChanged().code(),
+            fmt::format("{}; retry when the index {} has caught up with the latest changes",
+                        memory::kNoRoomError, index_.name())};
+  }
+
   // Finds the view, and the keys for which it cannot answer.
   Status Observe(const Db& db) {
     ObserveTimeAndSlots(db);
@@ -279,14 +304,23 @@ class LocalQuery {
     KIWI_RETURN_IF_ERROR(state.fault);
     if (state.dropped || (!state.built && db.size() > kChangedKeysMax)) return Lags();
     if (!state.queued) return TooMuchChanged();
+    documents_.clear();
+    changed_bytes_ = 0;
+    changed_memory_.Resize(0);
+    bool fits = true;
+    const auto add_changed = [&](std::string_view key) {
+      fits = fits && changed_memory_.TryGrow(key.size());
+      if (fits) changed_.emplace_back(key);
+    };
     if (state.built) {
       view_ = *state.view;
       changed_ = std::move(*state.queued);
+      for (const std::string& key : changed_) fits = fits && changed_memory_.TryGrow(key.size());
     } else {  // A small database needs no index.
       view_.clear();
       changed_.clear();
-      db.ForEach([this](const Object& object) {
-        if (IsCovered(schema_, object)) changed_.emplace_back(object.key());
+      db.ForEach([&](const Object& object) {
+        if (IsCovered(schema_, object)) add_changed(object.key());
       });
     }
 
@@ -296,15 +330,14 @@ class LocalQuery {
       NoteDueKeys(db, part);
       if (!may_outlive) continue;
       part.expiries.ForEachDue(INT64_MIN, expiry_ms_, [&](DocId doc, Due due) {
-        if (due.outlived && !part.IsDead(doc)) changed_.emplace_back(part.segment->key(doc));
-        return changed_.size() <= kChangedKeysMax;
+        if (due.outlived && !part.IsDead(doc)) add_changed(part.segment->key(doc));
+        return fits && changed_.size() <= kChangedKeysMax;
       });
       if (changed_.size() > kChangedKeysMax) return Lags();
     }
+    if (!fits) return ChangedLackMemory();
     std::ranges::sort(changed_);
     changed_.erase(std::unique(changed_.begin(), changed_.end()), changed_.end());
-    documents_.clear();
-    changed_bytes_ = 0;
     return CopyChanged(db, &changed_, /*keeps_entries=*/true);
   }
 
@@ -396,7 +429,7 @@ class LocalQuery {
     std::shared_ptr<const Segment> changed;
     for (const Part& part : view_) views.push_back(WithoutStale(part, &bitmaps.emplace_back()));
     if (!documents_.empty()) {
-      KIWI_ASSIGN_OR_RETURN(changed, Segment::Build(schema_, documents_, stop_));
+      KIWI_ASSIGN_OR_RETURN(changed, IndexChanged());
       views.push_back({.segment = changed.get()});
     }
     KIWI_ASSIGN_OR_RETURN(statistics_, GatherStatistics(request_, views, stop_));
@@ -409,7 +442,7 @@ class LocalQuery {
     for (const Part& part : view_) {
       if (const auto known = evaluated_.find(part.segment.get()); known != evaluated_.end()) {
         if (Mask(part, &known->second)) continue;
-        outdated_.push_back(std::move(known->second.matches));
+        outdated_.push_back(std::move(known->second));
         evaluated_.erase(known);
         margin_ = std::min(std::max<size_t>(4 * margin_, 16), 4 * kChangedKeysMax);
       }
@@ -417,8 +450,10 @@ class LocalQuery {
       KIWI_ASSIGN_OR_RETURN(Matches matches,
                             Evaluate(request_, WithoutStale(part, &storage), statistics_,
                                      request_.depth() + margin_, stop));
-      const auto added =
-          evaluated_.emplace(part.segment.get(), Evaluated{part, expiry_ms_, std::move(matches)});
+      WorkingMemory memory(stop_);
+      if (!memory.Grow(matches.memory_bytes())) return stop_.status();
+      const auto added = evaluated_.emplace(
+          part.segment.get(), Evaluated{part, expiry_ms_, std::move(matches), std::move(memory)});
       NoteMasked(part, &added.first->second);
     }
     return {};
@@ -460,7 +495,11 @@ class LocalQuery {
       const Object* const object = db.FindNoTouch(keys->emplace_back(std::move(key)));
       if (object == nullptr || !IsCovered(schema_, *object) || unserved_[object->Slot()]) continue;
       db.NoteAllFields(*object);
+      const size_t reserved = changed_memory_.bytes();
+      if (!changed_memory_.TryGrow(BytesToCopyChanged(schema_, *object)))
+        return ChangedLackMemory();
       Result<Document> document = CopyDocument(schema_, *object, expiry_ms_);
+      changed_memory_.Resize(reserved);
       if (!stop_.Spend(object->memory_bytes())) return stop_.status();
       if (!document.ok()) continue;
       // An aggregation's copy lacks the expiry of a field, so such a hash always counts as changed.
@@ -473,21 +512,32 @@ class LocalQuery {
       }
       changed_bytes_ += document->memory_bytes();
       if (changed_bytes_ > kChangedBytesMax) return TooMuchChanged();
+      if (!changed_memory_.TryGrow(2 * document->memory_bytes())) return ChangedLackMemory();
       documents_.push_back(std::move(*document));
     }
     return {};
   }
 
+  Result<std::shared_ptr<const Segment>> IndexChanged() {
+    if (!changed_memory_.TryGrow(Segment::BuildBytes(schema_, documents_)))
+      return ChangedLackMemory();
+    return Segment::Build(schema_, documents_, stop_);
+  }
+
   // Adds a document to `held_`, and its size to *bytes. `object` may be null.
-  void Hold(const Db& db, std::string_view key, const Object* object, size_t* bytes) {
-    if (object == nullptr || !IsCovered(schema_, *object) || *bytes > HeldBytesMax())
-      return void(held_.try_emplace(key));
+  Status Hold(const Db& db, std::string_view key, const Object* object, size_t* bytes) {
+    if (object == nullptr || !IsCovered(schema_, *object)) {
+      held_.try_emplace(key, stop_);
+      return stop_.status();
+    }
     const bool by_cursor = options_.held == nullptr && object->has_body() &&
                            *bytes + object->memory_bytes() > kMaxBytesAtOnce;
-    *bytes += held_.try_emplace(key, db, *object, &wanted_, by_cursor).first->second.copied_bytes();
+    *bytes += held_.try_emplace(key, db, *object, &wanted_, by_cursor, stop_)
+                  .first->second.copied_bytes();
+    // The changed documents are held too, although few of them may be returned.
+    return *bytes - std::min(*bytes, kChangedBytesMax) > options_.bytes_max ? AnswerTooLarge()
+                                                                            : stop_.status();
   }
-  // The changed documents are held too, although few of them may be returned.
-  size_t HeldBytesMax() const { return options_.bytes_max + kChangedBytesMax; }
 
   // --- the fields of all matches ---
   //
@@ -498,10 +548,14 @@ class LocalQuery {
   Status UpdateCopies() {
     KIWI_RETURN_IF_ERROR(TakeWatched());
     std::vector<std::string_view> keys(uncopied_.begin(), uncopied_.end());
+    WorkingMemory keys_memory(stop_);
     if (!std::exchange(has_copies_, true)) {
       keys.insert(keys.end(), changed_.begin(), changed_.end());
       for (const Part& part : view_) {
-        evaluated_.at(part.segment.get()).matches.docs().ForEach([&](DocId doc) {
+        const Matches& matches = evaluated_.at(part.segment.get()).matches;
+        if (!keys_memory.Grow(3 * sizeof(std::string_view) * matches.count()))
+          return stop_.status();
+        matches.docs().ForEach([&](DocId doc) {
           keys.push_back(part.segment->key(doc));
           return true;
         });
@@ -517,29 +571,36 @@ class LocalQuery {
       held_.clear();
     }
     uncopied_.clear();
+    uncopied_memory_.Clear();
     return {};
   }
 
   Status TakeWatched() {
     std::optional<std::vector<std::string>> keys = watch_->Take();
     if (!keys) return Lags();
+    for (const std::string& key : *keys)
+      uncopied_memory_.Grow(2 * sizeof(std::string) + key.size());
     std::ranges::move(*keys, std::back_inserter(uncopied_));
-    return {};
+    return stop_.status();
   }
 
   Status HoldAll(const Db& db, std::span<const std::string_view> keys) {
     size_t bytes = 0;
-    for (const std::string_view key : keys) Hold(db, key, db.FindNoTouch(key), &bytes);
-    return bytes > HeldBytesMax() ? AnswerTooLarge() : Status();
+    for (const std::string_view key : keys)
+      KIWI_RETURN_IF_ERROR(Hold(db, key, db.FindNoTouch(key), &bytes));
+    return {};
   }
 
   Status KeepCopy(std::string_view key, HeldDocument& document) {
     constexpr size_t kCopyBytes = 112;
     KIWI_ASSIGN_OR_RETURN(const Content content,
                           document.TakeContent(request_, Hit(), stop_, options_.bytes_max));
+    if (!copies_memory_.GrowTo(copied_bytes_ + key.size() + 3 * BytesOfContent(content)))
+      return stop_.status();
     const auto [copy, is_new] = copies_.try_emplace(std::string(key));
     copied_bytes_ += is_new ? kCopyBytes + key.size() : 0;
     copied_bytes_ -= std::exchange(copy->second, EncodeContent(content)).size();
+    copy->second.shrink_to_fit();
     copied_bytes_ += copy->second.size();
     if (!stop_.Spend(256 + copy->second.size())) return stop_.status();
     return copied_bytes_ > options_.bytes_max ? AnswerTooLarge() : Status();
@@ -574,7 +635,7 @@ class LocalQuery {
     if (request_.no_content || request_.depth() == 0) return {};
     size_t bytes = 0;
     for (const Document& document : documents_)
-      Hold(db, document.key, db.FindNoTouch(document.key), &bytes);
+      KIWI_RETURN_IF_ERROR(Hold(db, document.key, db.FindNoTouch(document.key), &bytes));
 
     std::vector<const Matches*> rankings;
     rankings.reserve(view_.size());
@@ -590,20 +651,22 @@ class LocalQuery {
     for (size_t i = 0; i < rankings.size(); ++i) {
       for (size_t rank = begin[i]; rank < end[i]; ++rank) {
         const std::string& key = rankings[i]->hit(rank).key;
-        Hold(db, key, db.Find(key), &bytes);
+        KIWI_RETURN_IF_ERROR(Hold(db, key, db.Find(key), &bytes));
       }
     }
-    return bytes > HeldBytesMax() ? AnswerTooLarge() : Status();
+    return {};
   }
 
-  void Collect(const Matches& matches) {
+  Status Collect(const Matches& matches) {
+    if (!stop_.Hold(2 * matches.memory_bytes())) return stop_.status();  // `hits_` doubles.
     matches_ += matches.count();
     std::ranges::move(matches.Best(request_.depth()), std::back_inserter(hits_));
+    return {};
   }
 
   Status EvaluateChanged(FunctionRef<Status(const Segment&, const Matches&)> use) {
     if (documents_.empty()) return {};
-    KIWI_ASSIGN_OR_RETURN(const auto segment, Segment::Build(schema_, documents_, stop_));
+    KIWI_ASSIGN_OR_RETURN(const auto segment, IndexChanged());
     KIWI_ASSIGN_OR_RETURN(const Matches matches, Evaluate(request_, {.segment = segment.get()},
                                                           statistics_, request_.depth(), stop_));
     return use(*segment, matches);
@@ -625,11 +688,10 @@ class LocalQuery {
     for (Hit& hit : answer.hits) {
       KIWI_ASSIGN_OR_RETURN(
           Content content, held_.at(hit.key).TakeContent(request_, hit, stop_, options_.bytes_max));
-      const size_t before = bytes;
-      for (const auto& field : content)
-        bytes += sizeof(field) + field.first.size() + field.second.size();
+      const size_t own_bytes = BytesOfContent(content);
+      bytes += own_bytes;
       if (bytes > options_.bytes_max) return AnswerTooLarge();
-      if (!stop_.Spend(bytes - before)) return stop_.status();
+      if (!stop_.Hold(own_bytes) || !stop_.Spend(own_bytes)) return stop_.status();
       hit.origin = answer.contents.size();
       answer.contents.push_back(std::move(content));
     }
@@ -649,6 +711,8 @@ class LocalQuery {
   std::vector<std::string> changed_;  // Sorted.
   std::vector<Document> documents_;   // Those of `changed_`, and at the moment the revived ones.
   size_t changed_bytes_ = 0;
+  // Also covers the segment of `documents_`. It is apart from `stop_`, whose refusals are final.
+  memory::Reservation changed_memory_{memory::Use::kQueries};
   int64_t expiry_ms_ = 0;
   uint64_t slots_version_ = 0;
   SlotBits unserved_;
@@ -656,7 +720,7 @@ class LocalQuery {
   Statistics statistics_;
   size_t margin_ = 0;  // Extra hits to rank, because some may be masked later.
   std::map<const Segment*, Evaluated> evaluated_;
-  std::vector<Matches> outdated_;  // Freeing these can take too long for step 3.
+  std::vector<Evaluated> outdated_;  // Freeing these can take too long for step 3.
 
   // Only for CopyAllMatches.
   std::optional<Index::Watch> watch_;
@@ -664,6 +728,8 @@ class LocalQuery {
   std::unordered_map<std::string, std::string, StringHash, std::equal_to<>> copies_;  // Encoded.
   size_t copied_bytes_ = 0;
   std::vector<std::string> uncopied_;  // The keys that have changed since they were copied.
+  WorkingMemory copies_memory_{stop_};
+  WorkingMemory uncopied_memory_{stop_};
 
   // As of the query's moment. The keys point into documents_, evaluated_ and uncopied_.
   std::unordered_map<std::string_view, HeldDocument> held_;
@@ -738,11 +804,13 @@ Result<Answer> RankByWholeTexts(commands::KeyspaceView& access, Index& index,
 Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,
                                             std::span<const Request> requests,
                                             const QueryOptions& options, StopCheck& stop) {
+  const size_t parsed_bytes = options.memory->bytes();
   KIWI_ASSIGN_OR_RETURN(std::vector<Answer> answers,
                         RankAtOneMoment(access, index, requests, options, stop));
   // Only FT.SEARCH sorts by a text, and it has one request.
   if (std::ranges::any_of(answers[0].hits,
                           std::bind_front(HasCutSortKey, std::cref(requests[0])))) {
+    if (!stop.Hold(2 * parsed_bytes)) return stop.status();  // For the copies of the request.
     KIWI_ASSIGN_OR_RETURN(answers[0], RankByWholeTexts(access, index, requests[0], options, stop));
   }
   return answers;

@@ -15,6 +15,7 @@
 #include <span>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "base/status.h"
 #include "commands/core/server_view.h"
 #include "keyspace/due_keys.h"
@@ -28,8 +29,10 @@
 namespace kiwi::search {
 
 struct QueryOptions {
-  Patience patience = {};               // The query fails with kAborted if it works past its end.
-  size_t bytes_max = kContentBytesMax;  // For the documents of the answer.
+  Patience patience = {};       // The query fails with kAborted if it works past its end.
+  size_t bytes_max = SIZE_MAX;  // The largest answer that its receiver accepts.
+  // Covers the parsed query. It grows while the query runs, and then also covers the answer.
+  memory::Reservation* memory = nullptr;  // Required.
   // Receives the keys that have expired since the last entry, as in any read. May be null.
   keyspace::DueKeys* due = nullptr;
   // The caller's access, if it holds all stripes. Its time is then that of the query.
@@ -42,6 +45,7 @@ struct QueryOptions {
 };
 
 // These return kBusy if the index is being built, lags too far, or has been dropped.
+// `stop` must use QueryOptions::memory.
 
 // Runs searches at one common moment, and returns an answer for each.
 Result<std::vector<Answer>> RunLocalQueries(commands::KeyspaceView& access, Index& index,

@@ -145,11 +145,13 @@ std::vector<std::string> Service::Names() const {
 
 Status Service::Run(const QueryOptions& options, FunctionRef<Status(StopCheck&)> query) {
   QueryPermits::Claim claim(&permits_, options.patience.since_ns);
-  StopCheck stop([&] {
-    const int64_t now_ns = SystemClock().MonotonicNs();
-    return now_ns >= stop_ns_ || options.patience.EndedAt(now_ns) ||
-           (options.held == nullptr && !claim.Extend());
-  });
+  StopCheck stop(
+      [&] {
+        const int64_t now_ns = SystemClock().MonotonicNs();
+        return now_ns >= stop_ns_ || options.patience.EndedAt(now_ns) ||
+               (options.held == nullptr && !claim.Extend());
+      },
+      options.memory);
   Status status = query(stop);
   if (claim.refused()) {
     if (options.busy_version != nullptr) *options.busy_version = kLacksPermit;

@@ -8,8 +8,6 @@
 namespace kiwi::search {
 namespace {
 
-// Large queries of other clients cannot fail a command whose replies stay below this size.
-constexpr size_t kSmallRepliesBytes = size_t{256} << 10;
 // The time in which a shard can report its own timeout, which has the more helpful message.
 constexpr int64_t kShardReplySlackMs = 500;
 // After so many restarts, the steps of a deletion no longer extend its deadline.
@@ -17,15 +15,18 @@ constexpr int kDeletionRestartsMax = 10;
 
 }  // namespace
 
-Gather::Gather(ShardRequest request, int64_t begin_ms, std::shared_ptr<HeldBytes> node_bytes)
+Gather::Gather(ShardRequest request, int64_t begin_ms)
     : request_(std::move(request)),
       timeout_ms_(std::min(request_.timeout_ms, ShardRequest::kTimeoutMsMax)),
-      node_bytes_(std::move(node_bytes)),
+      request_bytes_(request_.ArgumentBytes()),
       begin_ms_(begin_ms) {}
 
 std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Directory& directory,
                                           FunctionRef<uint64_t(shards::ShardId)> leader_of) {
   if (!outcome_ && Covered() == shards::SlotSet::All()) outcome_ = Status();
+  // Each call has a copy of the request, and an encoded one.
+  if (!outcome_ && !request_memory_.TryResize((1 + 2 * directory.shards.size()) * request_bytes_))
+    Fail(std::string(QueryLacksMemory().message()));
   if (outcome_) return {};
   if (now_ms - begin_ms_ >= timeout_ms_) {
     if (std::ranges::all_of(shards_, [](const auto& entry) { return entry.second.call == 0; }))
@@ -79,18 +80,16 @@ void Gather::OnReply(shards::ShardId shard_id, uint64_t id, Result<std::string> 
     if (restarts_ < kDeletionRestartsMax) begin_ms_ = now_ms;
     return;
   }
-  own_bytes_ += bytes->size();
-  const size_t node_bytes = *node_bytes_ += bytes->size();
+  if (!replies_memory_.TryGrow(bytes->size())) {
+    DropReplies();
+    return Fail(std::string(QueryLacksMemory().message()));
+  }
   shard.reply = *std::move(bytes);
-  if (node_bytes <= kHeldBytesMax || own_bytes_ <= kSmallRepliesBytes) return;
-  DropReplies();
-  Fail("ERR the results that this node is merging exceed 512 MB; " +
-       std::string(kSmallerPageAdvice));
 }
 
 void Gather::DropReplies() {
   std::erase_if(shards_, [](const auto& entry) { return entry.second.reply.has_value(); });
-  *node_bytes_ -= std::exchange(own_bytes_, 0);
+  replies_memory_.Resize(0);
 }
 
 void Gather::Fail(std::string error) {

@@ -6,16 +6,15 @@
 // attempts. A deletion may visit a slot twice, so its coverage adds up over all attempts.
 #pragma once
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <map>
-#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/memory_account.h"
 #include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
@@ -34,14 +33,9 @@ class Gather {
     int64_t timeout_ms = 0;
   };
 
-  // The size of the replies that all commands of a node hold.
-  using HeldBytes = std::atomic<size_t>;
-  // A command fails if its replies raise HeldBytes above this, unless they are small.
-  static constexpr size_t kHeldBytesMax = size_t{512} << 20;
-
   // `request.timeout_ms` counts from `begin_ms`. For a deletion, it counts from the latest step.
-  Gather(ShardRequest request, int64_t begin_ms, std::shared_ptr<HeldBytes> node_bytes);
-  ~Gather() { DropReplies(); }
+  // The command fails if the memory account has no room for its arguments or its replies.
+  Gather(ShardRequest request, int64_t begin_ms);
   Gather(const Gather&) = delete;
   Gather& operator=(const Gather&) = delete;
 
@@ -83,8 +77,9 @@ class Gather {
 
   ShardRequest request_;
   const int64_t timeout_ms_;
-  const std::shared_ptr<HeldBytes> node_bytes_;
-  size_t own_bytes_ = 0;  // This command's share of *node_bytes_.
+  const size_t request_bytes_;
+  memory::Reservation request_memory_{memory::Use::kQueries};
+  memory::Reservation replies_memory_{memory::Use::kQueries};
   int64_t begin_ms_;
   int64_t next_attempt_ms_ = 0;
   runtime::Backoff backoff_{10ms, 200ms};

@@ -23,6 +23,12 @@ Status MalformedShardReply() {
 
 }  // namespace
 
+size_t ShardRequest::ArgumentBytes() const {
+  size_t bytes = 0;
+  for (const std::string& argument : args) bytes += sizeof(std::string) + argument.size();
+  return bytes;
+}
+
 Result<std::string> EncodeAnswer(const Request& request, const Answer& answer) {
   std::string out;
   PutVarint(&out, answer.total);
@@ -31,15 +37,16 @@ Result<std::string> EncodeAnswer(const Request& request, const Answer& answer) {
     EncodeHit(hit, &out);
     if (out.size() + fields.size() > kShardAnswerBytesMax) {
       return Status(StatusCode::kInvalidArgument,
-                    "ERR the results of one shard up to the end of the page exceed 256 MB; " +
-                        std::string(kSmallerPageAdvice));
+                    "ERR the results of one shard up to the end of the page exceed 256 MB; "
+                    "lower LIMIT's offset or count, or use RETURN or NOCONTENT");
     }
     PutLengthPrefixed(&out, fields);
   }
   return out;
 }
 
-Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies) {
+Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies,
+                            StopCheck& stop) {
   size_t matches = 0;
   std::vector<Hit> hits;
   std::vector<std::string_view> fields;  // By Hit::origin. Only those of the page are decoded.
@@ -53,6 +60,7 @@ Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> 
       if (left == 0 || !DecodeHit(&in, &hit) || !reply.slots.Contains(KeySlot(hit.key)) ||
           !GetLengthPrefixed(&in, &fields.emplace_back()))
         return MalformedShardReply();
+      if (!stop.Hold(2 * hit.memory_bytes())) return stop.status();  // The vectors double.
       hit.origin = fields.size() - 1;
     }
     KeepBest(request, request.depth(), &hits);  // A deep page has a million hits of each shard.
@@ -63,6 +71,7 @@ Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> 
   for (Hit& hit : answer.hits) {
     const std::string_view encoded = fields[std::exchange(hit.origin, answer.contents.size())];
     if (!DecodeContent(encoded, &answer.contents.emplace_back())) return MalformedShardReply();
+    if (!stop.Hold(BytesOfContent(answer.contents.back()))) return stop.status();
   }
   return answer;
 }
@@ -73,6 +82,8 @@ Result<Table> MergeTables(const Plan& plan, std::span<const ShardReply> replies,
                       bytes_max, &stop);
   if (!plan.ranked) {
     for (const ShardReply& reply : replies) {
+      WorkingMemory decoded(stop);
+      if (!decoded.Grow(2 * reply.body.size())) return stop.status();
       const std::optional<Table> part = Decode<Table>(reply.body);
       KIWI_RETURN_IF_ERROR(part && part->total <= kShardMatchesMax ? execution.Merge(*part)
                                                                    : MalformedShardReply());
@@ -87,7 +98,7 @@ Result<Table> MergeTables(const Plan& plan, std::span<const ShardReply> replies,
       if (!bodies || bodies->size() != plan.searches.size()) return MalformedShardReply();
       reply.body = (*bodies)[pages.size()];
     }
-    KIWI_ASSIGN_OR_RETURN(pages.emplace_back(), MergeAnswers(search, own));
+    KIWI_ASSIGN_OR_RETURN(pages.emplace_back(), MergeAnswers(search, own, stop));
   }
   KIWI_RETURN_IF_ERROR(AddRankedRows(plan, pages, execution));
   return execution.Finish();

@@ -23,10 +23,8 @@
 
 namespace kiwi::search {
 
-// The limit for one shard's hits and their fields.
+// The limit for one shard's hits and their fields, which travel in one message.
 inline constexpr size_t kShardAnswerBytesMax = size_t{256} << 20;
-inline constexpr std::string_view kSmallerPageAdvice =
-    "lower LIMIT's offset or count, or use RETURN or NOCONTENT";
 
 struct ShardRequest {
   // The numbers are part of the wire format.
@@ -34,6 +32,7 @@ struct ShardRequest {
   // Caps TIMEOUT, because nobody notices if the client of a suspended command disconnects.
   static constexpr int64_t kTimeoutMsMax = 60'000;
 
+  size_t ArgumentBytes() const;  // Returns the memory of `args`.
   bool Valid() const {
     return kind <= Kind::kPlan && plan <= PlanKind::kTagValues && timeout_ms >= 0 &&
            timeout_ms <= kTimeoutMsMax && priority >= scheduler::Priority::kHigh &&
@@ -82,8 +81,9 @@ inline constexpr rpc::Method<CursorRequest, CursorPage> kReadShardCursor{"search
 Result<std::string> EncodeAnswer(const Request& request, const Answer& answer);
 
 // These merge replies whose slots do not overlap, and fail with the error for the client if one is
-// malformed. MergeAnswers returns the page.
-Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies);
+// malformed. MergeAnswers returns the page. The results stay in the reservation of `stop`.
+Result<Answer> MergeAnswers(const Request& request, std::span<const ShardReply> replies,
+                            StopCheck& stop);
 Result<Table> MergeTables(const Plan& plan, std::span<const ShardReply> replies, size_t bytes_max,
                           StopCheck& stop);
 Result<IndexInfo> MergeInfos(std::span<const ShardReply> replies);

@@ -10,6 +10,7 @@
 #include "base/fields.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
+#include "base/memory_account.h"
 #include "commands/acl/users.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/due_keys.h"
@@ -26,6 +27,8 @@ namespace kiwi::search {
 namespace {
 
 constexpr size_t kShardJobsMax = 16'384;
+// An answer is copied as it is encoded, wrapped in its reply, and framed.
+constexpr size_t kAnswerCopies = 2;
 
 shards::SlotSet SlotsWhere(FunctionRef<bool(uint16_t slot)> included) {
   shards::SlotSet slots;
@@ -57,6 +60,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   }
 
   void Schedule() {
+    if (!request_memory_.TryResize(request_.ArgumentBytes())) return Fail(QueryLacksMemory());
     if (!owner_.channel_.TryPush(this, request_.priority, scheduler::Affinity::kWorkerOnly))
       Finish(Status(StatusCode::kBusy, "its leader is overloaded"));
   }
@@ -94,6 +98,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   const ShardRequest request_;
   const rpc::Done<std::string> reply_;
   Patience patience_;
+  memory::Reservation request_memory_{memory::Use::kQueries};
   bool fresh_ = false;
   bool clock_advanced_ = false;
   shards::SlotSet slots_;
@@ -121,7 +126,10 @@ void ShardResponder::Job::Run() {
 
   keyspace::DueKeys due = path.reads.NewDueKeys();
   uint64_t version = 0;
+  memory::Reservation reservation(memory::Use::kQueries);
   const Result<std::string> body = Read(*index, {.patience = patience_,
+                                                 .bytes_max = kShardAnswerBytesMax,
+                                                 .memory = &reservation,
                                                  .due = &due,
                                                  .notes_access = request_.notes_access,
                                                  .busy_version = &version});
@@ -148,30 +156,36 @@ Result<std::string> ShardResponder::Job::Read(Index& index, QueryOptions options
   const std::vector<std::string_view> args(request_.args.begin(), request_.args.end());
   if (args.empty()) return Status(StatusCode::kInvalidArgument, "ERR the query is missing");
   options.for_merging = true;
+  const ParseLimits limits{.memory = options.memory, .expired = [this](int64_t /*timeout_ms*/) {
+                             return patience_.EndedAt(owner_.local_.clock->MonotonicNs());
+                           }};
   if (request_.kind == ShardRequest::Kind::kSearch) {
-    KIWI_ASSIGN_OR_RETURN(const Request search, ParseRequest(index.schema(), args));
+    KIWI_ASSIGN_OR_RETURN(const Request search, ParseRequest(index.schema(), args, limits));
     KIWI_ASSIGN_OR_RETURN(std::vector<std::string> bodies, Search(index, {&search, 1}, options));
     return std::move(bodies[0]);
   }
-  KIWI_ASSIGN_OR_RETURN(const Plan plan, ParsePlan(request_.plan, index.schema(), args));
+  KIWI_ASSIGN_OR_RETURN(const Plan plan, ParsePlan(request_.plan, index.schema(), args, limits));
   if (plan.ranked) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> bodies,
                           Search(index, plan.searches, options));
     return Encode(bodies);
   }
-  options.bytes_max = kShardAnswerBytesMax;
   SlotBits served;
   KIWI_ASSIGN_OR_RETURN(const Table table, service_.Aggregate(index, plan, options, &served));
   slots_ = SlotsWhere([&served](uint16_t slot) { return served[slot]; });
+  KIWI_RETURN_IF_ERROR(limits.Hold(kAnswerCopies * table.rows.size()));
   return Encode(table);
 }
 
 Result<std::vector<std::string>> ShardResponder::Job::Search(Index& index,
                                                              std::span<const Request> searches,
                                                              const QueryOptions& options) {
+  const size_t parsed_bytes = options.memory->bytes();
   KIWI_ASSIGN_OR_RETURN(const std::vector<Answer> answers,
                         service_.Search(index, searches, options));
   slots_ = SlotsWhere([&answers](uint16_t slot) { return answers[0].slots[slot]; });
+  if (!options.memory->TryGrow(kAnswerCopies * (options.memory->bytes() - parsed_bytes)))
+    return QueryLacksMemory();
   std::vector<std::string> bodies;
   for (size_t i = 0; i < answers.size(); ++i) {
     KIWI_ASSIGN_OR_RETURN(bodies.emplace_back(), EncodeAnswer(searches[i], answers[i]));

@@ -25,8 +25,7 @@ constexpr int64_t kCursorWaitMs = 6000;
 }  // namespace
 
 struct ShardedSearch::Call {
-  Call(ShardRequest request, int64_t begin_ms, std::shared_ptr<Gather::HeldBytes> held_bytes)
-      : gather(std::move(request), begin_ms, std::move(held_bytes)) {}
+  Call(ShardRequest request, int64_t begin_ms) : gather(std::move(request), begin_ms) {}
 
   Gather gather;
   std::weak_ptr<const Index> index;
@@ -53,7 +52,9 @@ void ShardedSearch::Search(commands::Context& ctx, const IndexRef& index, const 
                                 .args = {ctx.args.begin() + 2, ctx.args.end()},
                                 .notes_access = ctx.db.access().notes_access});
   if (!replies) return;
-  const Result<Answer> page = MergeAnswers(request, *replies);
+  memory::Reservation reservation(memory::Use::kQueries);
+  StopCheck stop(/*should_stop=*/nullptr, &reservation);
+  const Result<Answer> page = MergeAnswers(request, *replies, stop);
   page.ok() ? ReplyAnswer(request, *page, ctx.reply) : ctx.reply.Error(page.status().message());
 }
 
@@ -67,7 +68,8 @@ void ShardedSearch::Describe(commands::Context& ctx, const IndexRef& index) {
 }
 
 std::optional<Table> ShardedSearch::Aggregate(commands::Context& ctx, const IndexRef& index,
-                                              PlanKind kind, const Plan& plan) {
+                                              PlanKind kind, const Plan& plan,
+                                              memory::Reservation* memory) {
   const int64_t timeout_ms = std::min(plan.searches[0].timeout_ms, ShardRequest::kTimeoutMsMax);
   const auto replies = Collect(ctx, index,
                                {.kind = ShardRequest::Kind::kPlan,
@@ -76,11 +78,12 @@ std::optional<Table> ShardedSearch::Aggregate(commands::Context& ctx, const Inde
                                 .notes_access = ctx.db.access().notes_access,
                                 .plan = kind});
   if (!replies) return std::nullopt;
-  StopCheck stop([this, end_ms = local_.NowMs() + timeout_ms] {
-    return local_.NowMs() >= end_ms || local_.stopping();
-  });
-  Result<Table> table =
-      MergeTables(plan, *replies, std::min(kContentBytesMax, ctx.detached->reply_bytes_max), stop);
+  StopCheck stop(
+      [this, end_ms = local_.NowMs() + timeout_ms] {
+        return local_.NowMs() >= end_ms || local_.stopping();
+      },
+      memory);
+  Result<Table> table = MergeTables(plan, *replies, ctx.detached->reply_bytes_max, stop);
   if (table.ok()) return *std::move(table);
   ctx.reply.Error(table.status().message());
   return std::nullopt;
@@ -138,8 +141,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     request.index = index->name();
     request.definition = index->checksum();
     request.priority = ctx.detached->priority;
-    call =
-        std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs, held_bytes_);
+    call = std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs);
     call->index = index;
     call->abandoned = ctx.detached->abandoned;
     ctx.detached->state = call;

@@ -6,6 +6,7 @@
 #include <optional>
 #include <vector>
 
+#include "base/memory_account.h"
 #include "base/mutex.h"
 #include "base/scheduler/priority_channel.h"
 #include "cluster/shards/node/local_shard.h"
@@ -37,9 +38,10 @@ class ShardedSearch {
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.
   void Search(commands::Context& ctx, const IndexRef& index, const Request& request);
   void Describe(commands::Context& ctx, const IndexRef& index);
-  // Works like Search, but returns the final result instead of replying with it.
+  // Works like Search, but returns the final result instead of replying with it, and adds its size
+  // to `memory`.
   std::optional<Table> Aggregate(commands::Context& ctx, const IndexRef& index, PlanKind kind,
-                                 const Plan& plan);
+                                 const Plan& plan, memory::Reservation* memory);
   // Works like Search, but returns true without a reply once all documents are deleted. It fails
   // if another index has taken the name while the call was suspended.
   bool DeleteDocuments(commands::Context& ctx, const IndexRef& index);
@@ -62,7 +64,6 @@ class ShardedSearch {
 
   const shards::LocalShard local_;
   shards::ChangeForwarder& forwarder_;
-  const std::shared_ptr<Gather::HeldBytes> held_bytes_ = std::make_shared<Gather::HeldBytes>(0);
   ShardResponder responder_;
   Mutex mu_;  // Guards each Call.
 };

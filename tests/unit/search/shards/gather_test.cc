@@ -4,10 +4,10 @@
 
 #include <cstdint>
 #include <map>
-#include <memory>
 #include <string>
 
 #include "base/fields.h"
+#include "base/memory_account.h"
 
 namespace kiwi::search {
 namespace {
@@ -39,13 +39,12 @@ class GatherTest : public ::testing::Test {
   const shards::SlotSet moving_{{0, 9}};
   shards::Directory directory_;
   std::map<shards::ShardId, Gather::Call> calls_;
-  const std::shared_ptr<Gather::HeldBytes> held_ = std::make_shared<Gather::HeldBytes>(0);
   int64_t now_ms_ = 0;
   uint64_t leader_ = 1;
 };
 
 TEST_F(GatherTest, RetriesUntilEachSlotIsCoveredOnce) {
-  Gather gather({.timeout_ms = 5000}, now_ms_, held_);
+  Gather gather({.timeout_ms = 5000}, now_ms_);
   ASSERT_EQ(Advance(gather, 0), 2);
   Reply(gather, 1, {.slots = low_});
   Reply(gather, 2, {.slots = high_ | moving_});
@@ -61,7 +60,7 @@ TEST_F(GatherTest, RetriesUntilEachSlotIsCoveredOnce) {
 }
 
 TEST_F(GatherTest, AsksOnlyTheFailedShardAgain) {
-  Gather gather({.timeout_ms = 1000}, now_ms_, held_);
+  Gather gather({.timeout_ms = 1000}, now_ms_);
   Advance(gather, 0);
   Reply(gather, 1, {.slots = low_});
   gather.OnReply(2, calls_[2].id, std::string("\x7f"), now_ms_);
@@ -74,7 +73,7 @@ TEST_F(GatherTest, AsksOnlyTheFailedShardAgain) {
 }
 
 TEST_F(GatherTest, AsksANewLeaderWhileTheOldOneHangs) {
-  Gather gather({.timeout_ms = 5000}, now_ms_, held_);
+  Gather gather({.timeout_ms = 5000}, now_ms_);
   Advance(gather, 0);
   Reply(gather, 1, {.slots = low_});
   EXPECT_EQ(Advance(gather, 1000), 0);
@@ -83,27 +82,29 @@ TEST_F(GatherTest, AsksANewLeaderWhileTheOldOneHangs) {
 }
 
 TEST_F(GatherTest, CapsTheWaitForAShardThatHangs) {
-  Gather gather({.timeout_ms = 86'400'000}, now_ms_, held_);
+  Gather gather({.timeout_ms = 86'400'000}, now_ms_);
   Advance(gather, 0);
   EXPECT_LT(calls_[2].timeout_ms, 2 * ShardRequest::kTimeoutMsMax);
   EXPECT_TRUE(calls_[2].request.Valid());
 }
 
 TEST_F(GatherTest, OnlyLargeRepliesFailWhenTheNodeHoldsTooMuch) {
-  *held_ = Gather::kHeldBytesMax;
+  memory::Account& account = memory::Account::OfProcess();
+  account.SetCapacityMax(500'000);
   for (const size_t bytes : {1000, 1'000'000}) {
-    Gather gather({.timeout_ms = 5000}, now_ms_, held_);
+    Gather gather({.timeout_ms = 5000}, now_ms_);
     Advance(gather, 0);
     Reply(gather, 1, {.slots = low_});
     Reply(gather, 2, {.slots = high_, .body = std::string(bytes, 'x')});
     Advance(gather, 0);
     EXPECT_EQ(gather.outcome().value().ok(), bytes == 1000);
   }
-  EXPECT_EQ(*held_, Gather::kHeldBytesMax);
+  account.SetCapacityMax(0);
+  EXPECT_EQ(account.reserved(memory::Use::kQueries), 0);
 }
 
 TEST_F(GatherTest, DeletionRepeatsForSlotsThatMovedBetweenItsSteps) {
-  Gather gather({.kind = ShardRequest::Kind::kDelete, .timeout_ms = 1000}, now_ms_, held_);
+  Gather gather({.kind = ShardRequest::Kind::kDelete, .timeout_ms = 1000}, now_ms_);
   Advance(gather, 0);
   Reply(gather, 2, {.slots = high_, .cursor = 7});
   ASSERT_EQ(Advance(gather, 0), 1);
