@@ -372,14 +372,26 @@ void FtExplain(Context& ctx) {
   text.ok() ? ctx.reply.Bulk(*text) : ctx.reply.Error(text.status().message());
 }
 
-void ReplyCursorPage(const search::CursorPage& page, resp::ReplyWriter& reply) {
-  reply.Array(2);
-  search::ReplyTable(page.table, reply);
-  reply.Integer(static_cast<int64_t>(page.id));
-}
-
 shards::ShardId OwnShard(const Context& ctx) {
   return ShardsOf(ctx) != nullptr ? ShardsOf(ctx)->shard() : shards::kNoShard;
+}
+
+// Only a detached call may ask for a cursor of another node.
+search::CursorPage AskCursor(const Context& ctx, const search::CursorRequest& request) {
+  const bool foreign =
+      ShardsOf(ctx) != nullptr && !search::Cursors::BelongsTo(request.id, OwnShard(ctx));
+  if (foreign) return ShardsOf(ctx)->ReadForeignCursor(request);
+  search::Cursors& cursors = ctx.server->search->cursors();
+  return ctx.detached != nullptr ? cursors.Read(request) : cursors.ReadHere(request);
+}
+
+void ReplyCursorPage(Context& ctx, const search::CursorPage& page) {
+  ctx.reply.Array(2);
+  search::ReplyTable(page.table, ctx.reply);
+  ctx.reply.Integer(static_cast<int64_t>(page.id));
+  // The cursor has moved on, so a client that retried after the OOM would miss this page.
+  if (ctx.reply.refused() && page.id != 0)
+    AskCursor(ctx, {.id = page.id, .owner = ctx.session->user().name, .deletes = true});
 }
 
 void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
@@ -400,7 +412,7 @@ void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
         ctx.server->search->cursors().Open(std::move(table), {ctx.session->id(), begin_ns},
                                            ctx.session->user().name, *plan->cursor, OwnShard(ctx));
     call.reservation()->Resize(page.ok() ? page->table.rows.size() : 0);
-    page.ok() ? ReplyCursorPage(*page, ctx.reply) : ctx.reply.Error(page.status().message());
+    page.ok() ? ReplyCursorPage(ctx, *page) : ctx.reply.Error(page.status().message());
   };
   if (auto* const shards = ShardsOf(ctx)) {
     if (std::optional<search::Table> table =
@@ -437,13 +449,10 @@ void FtCursor(Context& ctx) {
   if (!parser.Check(ctx)) return;
   // The cursors of a dropped index can still be deleted.
   if (!request.deletes && FindIndexToQuery(ctx, "ft.cursor", name) == nullptr) return;
-  const bool foreign =
-      ShardsOf(ctx) != nullptr && !search::Cursors::BelongsTo(request.id, OwnShard(ctx));
-  const search::CursorPage page = foreign ? ShardsOf(ctx)->ReadForeignCursor(request)
-                                          : ctx.server->search->cursors().Read(request);
+  const search::CursorPage page = AskCursor(ctx, request);
   if (!page.conclusive)
     return ctx.reply.Error(request.deletes ? "Cursor does not exist" : "Cursor not found");
-  request.deletes ? ctx.reply.Ok() : ReplyCursorPage(page, ctx.reply);
+  request.deletes ? ctx.reply.Ok() : ReplyCursorPage(ctx, page);
 }
 
 void FtInfo(Context& ctx) {

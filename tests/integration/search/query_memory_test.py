@@ -121,6 +121,16 @@ def test_cursors_hold_their_rows_in_the_account(client):
     wait_until("the rows are released", lambda: reserved(client, "cursors") == 0)
 
 
+def test_a_cursor_does_not_skip_a_page_whose_reply_was_refused(client):
+    client.pipeline([CREATE, *(("HSET", f"d:{n}", "body", BODY * 20) for n in range(3))])
+    _, cursor = client.command("FT.AGGREGATE", "i", "*", "LOAD", "*", "WITHCURSOR", "COUNT", 1, *PATIENT)
+    read = ("FT.CURSOR", "READ", "i", cursor)
+    cap(client, "3mb")
+    assert error_of(client.command(*read)).startswith("OOM")
+    cap(client, 0)
+    assert client.command(*read) == "Cursor not found"
+
+
 @pytest.mark.suite("limits")
 def test_an_idle_cursor_gives_way(client):
     fill(client)
