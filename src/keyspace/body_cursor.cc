@@ -15,25 +15,30 @@ constexpr size_t kPiecesOfFields = 64;  // pieces read per lock acquisition
 }  // namespace
 
 void PiecedBody::NotifyCursors(size_t piece) {
+  std::shared_ptr<PieceImage> image;
   for (BodyCursor* cursor = cursors_; cursor != nullptr; cursor = cursor->next_cursor_) {
-    cursor->PieceChanging(piece);
+    cursor->PieceChanging(piece, &image);
   }
 }
 
 BodyCursor::BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end)
-    : keyspace_(keyspace), body_(body), next_(begin), end_(std::min(end, body.piece_count())) {
+    : keyspace_(keyspace),
+      body_(body),
+      next_(begin),
+      end_(std::min(end, body.piece_count())),
+      link_(&body.cursors_) {
   body_.Ref();
   MutexLock lock(keyspace_.impl().cursors_mu);
   next_cursor_ = std::exchange(body.cursors_, this);
+  if (next_cursor_ != nullptr) next_cursor_->link_ = &next_cursor_;
 }
 
 BodyCursor::~BodyCursor() {
   Keyspace::Impl& impl = keyspace_.impl();
   Held([&] {
     MutexLock lock(impl.cursors_mu);
-    BodyCursor** link = &body_.cursors_;
-    while (*link != this) link = &(*link)->next_cursor_;
-    *link = next_cursor_;
+    *link_ = next_cursor_;
+    if (next_cursor_ != nullptr) next_cursor_->link_ = link_;
   });
   // If the key was deleted or overwritten, this cursor may hold the last reference to the body. In
   // that case, free the body in the background.
@@ -49,13 +54,14 @@ void BodyCursor::Held(FunctionRef<void()> run) {
   }
 }
 
-void BodyCursor::PieceChanging(size_t piece) {
+void BodyCursor::PieceChanging(size_t piece, std::shared_ptr<PieceImage>* image) {
   if (piece < next_ || piece >= end_ || kept_.contains(piece)) return;
-  kept_.emplace(piece, body_.Freeze(piece));
+  if (*image == nullptr) *image = body_.Freeze(piece);
+  kept_.emplace(piece, *image);
 }
 
 bool BodyCursor::Pass(size_t count,
-                      FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit) {
+                      FunctionRef<void(size_t piece, std::shared_ptr<PieceImage> kept)> visit) {
   bool any = false;
   keyspace_.BetweenHolds();
   Held([&] {
@@ -77,12 +83,12 @@ BlobCursor::BlobCursor(Keyspace& keyspace, Blob& blob, size_t offset, size_t siz
 
 bool BlobCursor::Next(std::string* out) {
   size_t begin = 0;
-  std::unique_ptr<PieceImage> image;
+  std::shared_ptr<PieceImage> image;
   const auto part = [&](std::string_view piece) {
     const size_t from = std::max(offset_, begin) - begin;
     return piece.substr(from, std::min(last_ - begin, piece.size()) - from);
   };
-  const bool any = Pass(1, [&](size_t piece, std::unique_ptr<PieceImage> kept) {
+  const bool any = Pass(1, [&](size_t piece, std::shared_ptr<PieceImage> kept) {
     begin = piece * Blob::kPieceBytes;
     image = std::move(kept);
     const auto& blob = static_cast<const Blob&>(body());
@@ -97,11 +103,11 @@ TableCursor::TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, siz
     : BodyCursor(keyspace, table, begin / HashTable::kPieceFields,
                  (end + HashTable::kPieceFields - 1) / HashTable::kPieceFields) {}
 
-bool TableCursor::Next(std::vector<std::unique_ptr<FieldsImage>>* images) {
+bool TableCursor::Next(std::vector<std::shared_ptr<FieldsImage>>* images) {
   images->clear();
-  return Pass(kPiecesOfFields, [&](size_t piece, std::unique_ptr<PieceImage> kept) {
+  return Pass(kPiecesOfFields, [&](size_t piece, std::shared_ptr<PieceImage> kept) {
     if (kept == nullptr) kept = body().Freeze(piece);
-    images->emplace_back(static_cast<FieldsImage*>(kept.release()));
+    images->push_back(std::static_pointer_cast<FieldsImage>(std::move(kept)));
   });
 }
 

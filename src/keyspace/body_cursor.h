@@ -34,14 +34,14 @@ class BodyCursor {
   BodyCursor& operator=(const BodyCursor&) = delete;
 
   // Called by the applier just before it changes or removes `piece`, with the body's stripe lock
-  // held exclusively.
-  void PieceChanging(size_t piece);
+  // held exclusively. The first cursor that needs the piece sets *image, which the others share.
+  void PieceChanging(size_t piece, std::shared_ptr<PieceImage>* image);
 
  protected:
   // Visits up to `count` more pieces while holding the body's stripe. `kept` is the image that was
   // saved before the piece changed, or null if the piece is unchanged. Returns false if no piece
   // was left to visit.
-  bool Pass(size_t count, FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit);
+  bool Pass(size_t count, FunctionRef<void(size_t piece, std::shared_ptr<PieceImage> kept)> visit);
   const PiecedBody& body() const { return body_; }
 
  private:
@@ -54,8 +54,9 @@ class BodyCursor {
   size_t next_;
   const size_t end_;
   // Saved images of the pieces that changed before the cursor reached them.
-  std::map<size_t, std::unique_ptr<PieceImage>> kept_;
+  std::map<size_t, std::shared_ptr<PieceImage>> kept_;
   BodyCursor* next_cursor_;  // next cursor of the same body
+  BodyCursor** link_;        // the pointer to this cursor in that list
 };
 
 // Reads a byte range of a Blob.
@@ -75,7 +76,7 @@ class TableCursor final : public BodyCursor {
  public:
   TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, size_t end);
   // Replaces *images with the next pieces, up to 4096 fields. Returns false at the end.
-  bool Next(std::vector<std::unique_ptr<FieldsImage>>* images);
+  bool Next(std::vector<std::shared_ptr<FieldsImage>>* images);
 };
 
 }  // namespace kiwi::keyspace

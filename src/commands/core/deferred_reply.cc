@@ -15,7 +15,17 @@ namespace kiwi::commands {
 
 using resp::ReplyWriter;
 
+// A transaction can pile up a part, with its cursor, for each of its arguments.
+void DeferredReply::ReservePart(ReplyWriter& reply) {
+  constexpr size_t kUnreservedParts = 128;
+  constexpr size_t kBytesPerPart = 400;
+  resp::ReplyMemory* const owner = reply.reply_memory();
+  if (parts_.size() >= kUnreservedParts && owner != nullptr && !owner->refused)
+    owner->refused = !kept_.TryGrow(kBytesPerPart);
+}
+
 void DeferredReply::Add(ReplyWriter& reply, size_t bytes, Write write) {
+  ReservePart(reply);
   bytes_ += bytes;
   ++writes_;
   parts_.push_back({.at = reply.buffer().size(),
@@ -25,6 +35,7 @@ void DeferredReply::Add(ReplyWriter& reply, size_t bytes, Write write) {
 }
 
 void DeferredReply::AddShared(ReplyWriter& reply, SharedBytes value) {
+  ReservePart(reply);
   const size_t bytes = value.bytes.size();
   reply.BulkHeader(bytes);
   bytes_ += bytes;
@@ -37,6 +48,7 @@ void DeferredReply::TakeShared(Splices* splices) {
   for (Part& part : parts_) splices->Add(part.at, std::move(part.shared));
   parts_ = std::vector<Part>();
   bytes_ = 0;
+  kept_.Resize(0);
 }
 
 void DeferredReply::TakeBack(size_t parts) {
@@ -46,11 +58,15 @@ void DeferredReply::TakeBack(size_t parts) {
     --writes_;
     dropped_.push_back(std::move(parts_.back()));
   }
+  if (parts_.empty() && dropped_.empty()) kept_.Resize(0);
 }
 
 bool DeferredReply::Run(std::string* buffer, size_t enough, resp::ReplyMemory* memory) {
   dropped_.clear();
-  if (parts_.empty()) return true;
+  if (parts_.empty()) {
+    *this = DeferredReply(may_block_);
+    return true;
+  }
   const size_t begin = parts_.front().at;
   if (!std::exchange(begun_, true)) {
     tail_ = buffer->substr(begin);
@@ -86,7 +102,7 @@ namespace {
 // Returns true if a value of `bytes` is worth sharing, and the reply can have shared parts.
 bool MayShare(const Context& ctx, size_t bytes) {
   return bytes >= kSharedValueBytesMin && ctx.deferred != nullptr && !ctx.deferred->dropped() &&
-         !ctx.reply.discards();
+         !ctx.reply.discards() && !ctx.reply.refused();
 }
 
 // Replies with `bytes`, a substring of `object`, as a shared part. Returns false, without replying,
@@ -113,7 +129,7 @@ bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t of
     ctx.reply.Bulk(bytes);
     return true;
   }
-  if (ctx.deferred->dropped()) return true;
+  if (ctx.deferred->dropped() || ctx.reply.refused()) return true;
   if (!ctx.deferred->Accepts()) return false;
   const auto cursor = std::make_shared<StringCursor>(ctx.keyspace, object, offset, bytes.size());
   ctx.deferred->Add(ctx.reply, bytes.size(), [cursor](ReplyWriter& reply) {
@@ -167,7 +183,7 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
     }
   }
   if (!budget.Take(value->size()) && ctx.deferred != nullptr) [[unlikely]] {
-    if (ctx.deferred->dropped()) return true;
+    if (ctx.deferred->dropped() || ctx.reply.refused()) return true;
     if (std::shared_ptr<keyspace::FieldNode> node = keyspace::HoldField(hash, field)) {
       if (!ctx.deferred->Accepts()) return false;
       ctx.deferred->Add(ctx.reply, value->size(), [node = std::move(node)](ReplyWriter& reply) {

@@ -104,6 +104,8 @@ class DeferredReply {
     SharedBytes shared;
   };
 
+  void ReservePart(resp::ReplyWriter& reply);
+
   MayBlock may_block_;
   bool unread_ = false;
   bool refused_ = false;

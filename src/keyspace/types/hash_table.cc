@@ -32,7 +32,7 @@ class TableImage final : public ValueImage {
 
   void Save(ValueSink& out) override {
     SaveTableHead(size_, expiries_, out);
-    std::vector<std::unique_ptr<FieldsImage>> images;
+    std::vector<std::shared_ptr<FieldsImage>> images;
     while (cursor_.Next(&images)) {
       for (const auto& image : images) {
         image->Emit([&](std::string_view bytes) { out.Append(bytes); });

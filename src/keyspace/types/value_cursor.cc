@@ -59,7 +59,7 @@ void HashCursor::ForEach(FunctionRef<void(HashField)> visit) {
     });
   }
   size_t position = begin_ - begin_ % HashTable::kPieceFields;
-  std::vector<std::unique_ptr<FieldsImage>> images;
+  std::vector<std::shared_ptr<FieldsImage>> images;
   while (table_->Next(&images)) {
     for (const auto& image : images) {
       for (size_t i = 0; i < image->count(); ++i, ++position) {
@@ -86,7 +86,7 @@ HashImage::HashImage(HashCursor& cursor) {
     });
     return;
   }
-  std::vector<std::unique_ptr<FieldsImage>> images;
+  std::vector<std::shared_ptr<FieldsImage>> images;
   size_t position = cursor.begin_ - cursor.begin_ % HashTable::kPieceFields;
   while (cursor.table_->Next(&images)) {
     for (auto& image : images) {

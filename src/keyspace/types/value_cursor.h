@@ -83,7 +83,7 @@ class HashImage {
 
  private:
   std::string block_;  // The fields point into block_ or images_.
-  std::vector<std::unique_ptr<FieldsImage>> images_;
+  std::vector<std::shared_ptr<FieldsImage>> images_;
   std::vector<HashField> fields_;
 };
 

@@ -60,7 +60,7 @@ def collection(command, key, words, count):
 
 
 def string(key, size):
-    return Data(key, call(f"SETRANGE {key} {size} x"))
+    return Data(key, *(call(f"SETRANGE {key} {end} x") for end in (size // 2, size)))
 
 
 @family("""append decr decrby delex delifeq digest get getdel getex getrange getset incr incrby incrbyfloat increx lcs
@@ -68,7 +68,7 @@ def string(key, size):
 def strings(n):
     yield from (string("large", n(16 * MB)), string("medium", n(15_000)), string("short", 0))
     yield Form("GET large")
-    yield Form("MGET of one key", call("MGET" + " medium" * n(25_000)))
+    yield Form("MGET of one key that then changes", call("MGET" + " medium" * n(20_000)), call("SETRANGE medium 0 x"))
     yield Form("LCS short large IDX")
     yield Form(f"SETRANGE out {n(500 * MB)} x")
     yield Form("a write with a large reply", call("GETEX large EX 100000"))

@@ -142,6 +142,7 @@ def prepare(node, data, share, chance):
     for item in data:
         if node.command("TOUCH", item.key) != 1:
             insist(node, item.calls)
+            assert node.command("EXISTS", item.key) == 1, f"{item.key} was refused"
     memory = info(node, "memory")
     missing = int(share * (int(memory["maxmemory"]) or LIMIT_BYTES // 2)) - int(memory["used_memory_dataset"])
     insist(node, (call("MSET", *(chance.randbytes(size) for size in (8, 4000) * 50))

@@ -104,7 +104,7 @@ class BodyScenario {
   }
   void StepTable(size_t i) {
     OfTable& table = tables_[i];
-    std::vector<std::unique_ptr<FieldsImage>> images;
+    std::vector<std::shared_ptr<FieldsImage>> images;
     if (table.cursor->Next(&images)) {
       for (const auto& image : images) {
         for (size_t k = 0; k < image->count(); ++k) {
