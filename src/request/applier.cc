@@ -17,6 +17,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
+#include "commands/core/runaways.h"
 #include "commands/shared_state.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
@@ -590,6 +591,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   std::optional<keyspace::Uploads::Loan> loan;
   if (batch.requests.may_lend_input()) [[unlikely]]
     loan.emplace(*keyspace_).LendInput(batch.requests.ShareInput());
+  const uint64_t records_version = last_digest_.records_version;  // DigestOfUser has just read it.
   size_t prefetched = pass.applied;
   for (; pass.applied < pass.next; ++pass.applied) {
     if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
@@ -598,6 +600,9 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
     // that found nothing has no reply yet, so pass null for it.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
+  if (records().version() != records_version &&
+      commands::CountRunaways(records(), progress_.index) != 0)
+    ++pass.runaway_passes;
   if (!RemoveKeys(position, batch)) return false;
   runner_->OnApplied(batch);
   return true;

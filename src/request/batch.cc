@@ -80,6 +80,7 @@ void Pass::Clear() {
   ClearBounded(&side);
   removals.clear();
   needs_worker = reads_refused = awaited_replicas = met_handover = false;
+  runaway_passes = 0;
   awaited_slots_version = 0;
   read_grant = ReadGrant::kNone;
   login_wait = LoginWait::kNone;

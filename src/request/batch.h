@@ -384,6 +384,7 @@ struct Pass {
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
   bool met_handover = false;      // A request has had to wait for a slot handover.
+  uint8_t runaway_passes = 0;     // See commands/core/runaways.h.
   // The value of slots_version when the batch last waited for a slot handover.
   uint64_t awaited_slots_version = 0;
 

@@ -12,7 +12,9 @@
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "clients/pubsub/pubsub.h"
+#include "commands/core/budget.h"
 #include "commands/core/once_call.h"
+#include "commands/core/runaways.h"
 #include "commands/scripting/function.h"
 #include "raft/node/entry_codec.h"
 #include "request/command_kind.h"
@@ -45,6 +47,13 @@ bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
          batch.outcome.deferred.pending() || batch.outcome.deferred.parts() != 0 ||
          batch.session().closing() || batch.session().login.delayed() ||
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
+}
+
+bool MayRunAway(const Request& request) {
+  const Command& command = *request.command;
+  return request.is_exec() || command.Is(commands::kScript) ||
+         command.Is(commands::Special::kOnce) ||
+         (command.Is(commands::kWrite) && !commands::IsAlwaysAffordable(command));
 }
 
 // Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
@@ -242,6 +251,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   const Command& command = *request.command;
   if (const auto step = path_.lookups.Await(batch, request)) return *step;
   if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
+  if (batch.pass.runaway_passes >= commands::kRunawaysMax && MayRunAway(request)) [[unlikely]]
+    return path_.recorder.Reject(batch, request, commands::kAfterRunaways);
   // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next
   // pass.
   if (command.Is(commands::kNoAuth) && batch.has_pending_writes()) return Step::kEndPass;

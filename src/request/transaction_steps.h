@@ -31,7 +31,6 @@ struct TransactionStep {
 enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget, kAfterRunaways };
 
 // Decides whether the transaction runs. The decision depends only on its log record and the keys.
-// A refusal that took much work counts as a runaway (commands/core/runaways.h).
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const keyspace::AccessContext& access,
                                     const raft::Watches& watches,

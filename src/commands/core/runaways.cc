@@ -11,8 +11,9 @@
 namespace kiwi::commands {
 namespace {
 
-constexpr uint64_t kRunawaysPerEntryMax = 3;
 constexpr std::string_view kRunawaysRecord = "script-runaways";
+
+}  // namespace
 
 uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
   const keyspace::Records::Text text = records.Find(kRunawaysRecord);
@@ -22,8 +23,6 @@ uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
   uint64_t count = 0;
   return GetFixed(&in, &index) && GetFixed(&in, &count) && index == log_index ? count : 0;
 }
-
-}  // namespace
 
 bool CountsAllRunaways(const keyspace::AccessContext& access) {
   return access.log_index != 0 && access.feature_level >= keyspace::kLevelOfVersion12;
@@ -38,7 +37,7 @@ void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& acce
 
 bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
                      unsigned times) {
-  return CountRunaways(records, access.log_index) >= times * kRunawaysPerEntryMax;
+  return CountRunaways(records, access.log_index) >= times * kRunawaysMax;
 }
 
 }  // namespace kiwi::commands

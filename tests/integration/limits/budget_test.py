@@ -216,3 +216,10 @@ def test_a_pipeline_of_runaway_commands_is_cut_short(start_node, kind, level):
     node.kill()
     node.start()
     assert node.command("DEBUG", "DIGEST") == digest
+
+
+def test_runaways_are_cut_short_although_each_has_its_own_entry(start_node):
+    client = start_node({"storage.apply-work-limit": 100_000, "maxmemory": "1gb"}).client()
+    client.pipeline([("RPUSH", "ids", *[1] * 50), ("SET", "p1", "x" * 20_000)])
+    *sorts, last = client.pipeline(RUNAWAYS["sort"](0) * 20 + [("SET", "cheap", 1)])
+    assert 3 <= sum(not reply.startswith("BUSY") for reply in sorts) < 10 and last == "OK"
