@@ -1,6 +1,9 @@
 #include "keyspace/blob.h"
 
+#include <sys/mman.h>
+
 #include <algorithm>
+#include <cstdint>
 #include <cstdlib>
 #include <cstring>
 #include <string>
@@ -36,6 +39,21 @@ class BlobImage final : public ValueImage {
   const size_t size_;
   BlobCursor cursor_;
 };
+
+// Works like realloc for a block of which `used` bytes matter. A large one returns its pages as
+// they are copied, because a container may have no room for a second copy.
+char* ReallocateBlob(char* block, size_t used, size_t capacity) {
+  constexpr size_t kStepBytes = 1 << 20;  // A multiple of all page sizes.
+  if (used < 4 * kStepBytes) return static_cast<char*>(std::realloc(block, capacity));
+  auto* const moved = static_cast<char*>(Allocate(capacity));
+  for (size_t at = 0, step = 0; at < used; at += step) {
+    step = std::min(used - at, kStepBytes - reinterpret_cast<uintptr_t>(block + at) % kStepBytes);
+    std::memcpy(moved + at, block + at, step);
+    if (step == kStepBytes) (void)madvise(block + at, step, MADV_DONTNEED);
+  }
+  std::free(block);
+  return moved;
+}
 
 }  // namespace
 
@@ -86,7 +104,7 @@ void Blob::Resize(size_t size, bool exact) {
     size_t wanted = size;
     if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
     capacity_ = AllocationSize(wanted);
-    data_ = static_cast<char*>(std::realloc(data_, capacity_));
+    data_ = ReallocateBlob(data_, kept, capacity_);
     KIWI_CHECK(data_ != nullptr, "out of memory");
   }
   size_ = size;

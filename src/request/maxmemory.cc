@@ -332,7 +332,7 @@ constexpr uint16_t kRoomWaitsMax = 1000;
 bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes) {
   return text_bytes <= kSmallValueBytes && args.size() <= kFewArguments &&
          command.Is(commands::kFast | commands::kCheap) && command.spec->excess == nullptr &&
-         !command.Is(commands::kScript | commands::kTransaction) && command.spec->name != "append";
+         !command.Is(commands::kScript | commands::kTransaction);
 }
 
 // Returns true if a write of `bytes` should wait for those in flight. Together they leave most of

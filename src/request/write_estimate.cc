@@ -81,15 +81,12 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
   const uint64_t growth = grows ? GrowthOf(command, args, nullptr) : 0;
   const bool derives = growth == commands::kUnknownGrowth || SearchesJson(command, args);
   const bool pads = HasPadding(command) && growth > kShortGrowth;
-  const bool appends = keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0 &&
-                       (spec.name == "append" || (spec.group == commands::Group::kJson && grows &&
-                                                  !json::IsRootPath(args[2])));
   if (!derives && !pads) {
     // RESTORE and JSON decode a value before they store it. The budget ends a larger one early.
     const bool decodes = growth > commands::GrowthOfArgs(args);
     known_ += decodes ? 2 * std::min(growth, growth_limit_ + 32 * text_bytes) : growth;
     unapplied_ = std::max(unapplied_, std::min(growth, known_));
-    if (!appends) return true;
+    return true;
   }
   const keyspace::StripeLock lock(keyspace_, commands::CommandTable::Stripes(command, args),
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
@@ -108,21 +105,11 @@ void WriteEstimate::AddScript(Args args) {
   (extra == commands::kUnknownGrowth ? possible_ : known_) += std::min(extra, 2 * growth_limit_);
 }
 
-// A string or document that outgrows its allocation is copied to a new one.
+// Several extensions of one string overlap, so only the longest counts.
 void WriteEstimate::AddExtension(const Command& command, Args args, const keyspace::Db& db) {
-  uint64_t added = unapplied_;
-  if (HasPadding(command)) {
-    added = static_cast<uint64_t>(command.spec->excess(command, args, db).growth);
-    if (added == 0 || added > growth_limit_) return;  // The string stays as long as it is.
-    unapplied_ = std::max(unapplied_, added);
-  }
-  const keyspace::Object* const object = db.FindNoTouch(args[1]);
-  const bool exists =
-      object != nullptr && object->has_body() &&
-      (object->type() == keyspace::Type::kString || object->type() == keyspace::Type::kJson);
-  const uint64_t length = exists ? object->body()->size() : 0;
-  const bool fits = exists && length + added + kSmallValueBytes <= object->memory_bytes();
-  const uint64_t bytes = (fits ? 0 : length) + (HasPadding(command) ? added : 0);
+  const auto bytes = static_cast<uint64_t>(command.spec->excess(command, args, db).growth);
+  if (bytes > growth_limit_) return;  // The write will be refused.
+  unapplied_ = std::max(unapplied_, bytes);
   uint64_t& counted = extended_[std::to_string(db.index()).append(" ").append(args[1])];
   known_ += bytes - std::min(bytes, counted);
   counted = std::max(counted, bytes);

@@ -254,7 +254,12 @@ class GrowthMeter {
   ~GrowthMeter() {
     if (expected_bytes_ == 0) return;
     const uint64_t bytes = std::max(ctx_.keyspace.memory_bytes(), expected_bytes_);
-    habits_->extra_bytes.store(bytes - expected_bytes_, std::memory_order_relaxed);
+    // One modest call does not make a greedy script harmless.
+    constexpr uint64_t kGreedyBytes = 1 << 20;
+    const uint64_t last = habits_->extra_bytes.load(std::memory_order_relaxed);
+    const uint64_t remembered = last > kGreedyBytes && last != kUnknownGrowth ? last - last / 8 : 0;
+    habits_->extra_bytes.store(std::max(bytes - expected_bytes_, remembered),
+                               std::memory_order_relaxed);
   }
   GrowthMeter(const GrowthMeter&) = delete;
   GrowthMeter& operator=(const GrowthMeter&) = delete;

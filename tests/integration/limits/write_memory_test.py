@@ -52,3 +52,8 @@ def test_json_arithmetic_is_refused_above_maxmemory(client):
     client.pipeline([("JSON.SET", "k", "$", "[1]"), ("CONFIG", "SET", "maxmemory", 1)])
     for name in "JSON.NUMINCRBY", "JSON.NUMMULTBY":
         assert error_of(client.command(name, "k", "$[*]", 0.1)).startswith("OOM")
+
+
+def test_a_large_string_keeps_its_bytes_when_it_moves(client, chance):
+    parts = [chance.randbytes(size) for size in (5 * MB + 1, 4 * MB)]
+    assert client.pipeline([("APPEND", "key", part) for part in parts] + [("GET", "key")])[-1] == b"".join(parts)
