@@ -219,6 +219,8 @@ constexpr size_t kOwnPieceBytes = 16 << 10;
 // The bytes between two shared values are usually just a header, so they get a smaller piece. It
 // must be too large for std::string's inline storage, which would move with the piece.
 constexpr size_t kPieceBetweenSharedBytes = 64;
+// Further output skips the arena. The socket would hardly take it, and it would then exist twice.
+constexpr size_t kArenaBytesPerQueue = 256 << 10;
 constexpr int kMaxPieces = 64;  // maximum number of iovecs in one system call
 
 }  // namespace
@@ -246,7 +248,7 @@ void OutputArena::Reset() {
 
 void OutputQueue::Append(std::string_view bytes, OutputArena& arena) {
   if (bytes.empty()) return;
-  if (blocked_) {
+  if (blocked_ || own_size() > kArenaBytesPerQueue) {
     AppendOwned(bytes);
     return;
   }

@@ -632,6 +632,9 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
       !batch.outcome.replies.empty())
     return Step::kEndPass;
   if (!batch.next_blocks()) {
+    // Workers exit at an error, so an ordinary number of queues is never refused.
+    if (args.size() > kMaxKeysAtOnce && !session.ReserveFor(*request.command, args))
+      return recorder_->Reject(batch, request, memory::kNoRoomError);
     batch.wait = {};
     batch.wait.request = batch.pass.next;
     batch.wait.deadline_ns = DeadlineNs(*timeout_ms);

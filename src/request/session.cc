@@ -392,9 +392,12 @@ void Session::SendPushes(int64_t now_ms) {
   // messages.
   if (record_->Has(connection::ClientRecord::kCloseSoon)) return;
   size_t sent = 0;
+  for (const connection::PushMessage& message : messages) sent += message->size();
+  // Messages cannot be refused, and their senders never wait.
+  if (!memory::Account::OfProcess().Tolerates(connection_->unsent_bytes() + 2 * sent))
+    return CloseOver(ClientLimit::kContainer);
   for (const connection::PushMessage& message : messages) {
     std::string_view bytes = *message;
-    sent += bytes.size();
     if (resp3 && bytes.front() == '*') {
       connection_->Write(">");
       bytes.remove_prefix(1);
@@ -407,9 +410,6 @@ void Session::SendPushes(int64_t now_ms) {
   }
   CountOutput(sent);
   ReserveUnsent();
-  // Messages cannot be refused, and their senders never wait.
-  if (!memory::Account::OfProcess().Tolerates(connection_->unsent_bytes()))
-    return CloseOver(ClientLimit::kContainer);
   (void)OverOutputLimit(now_ms);
 }
 

@@ -157,8 +157,8 @@ size_t SessionState::KeptBytes() const {
 
 bool SessionState::ReserveFor(const commands::Command& command, commands::Args args) {
   constexpr size_t kTableBytesPerName = 512;
-  const bool registers =
-      command.Is(commands::Special::kWatch) || command.Is(commands::Special::kSubscribe);
+  const bool registers = command.Is(commands::kBlocking) || command.Is(commands::Special::kWatch) ||
+                         command.Is(commands::Special::kSubscribe);
   const size_t bytes = KeptBytes() + 2 * QueuedCommands::BytesOf(args) +
                        (registers ? args.size() * kTableBytesPerName : 0);
   return bytes <= kUnreservedClientBytes || kept_.TryResize(bytes);

@@ -64,6 +64,7 @@ size_t Tracking::TableBytes() const {
 bool Tracking::IsTooLarge() const {
   const size_t limit = max_keys_;
   return (limit != 0 && key_count_ > limit) ||
+         (!any() && TableBytes() > memory::Account::kSmallBytes) ||
          !memory::Account::OfProcess().Tolerates(4 * TableBytes());
 }
 

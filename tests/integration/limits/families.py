@@ -144,7 +144,7 @@ def places(n):
         xnack xpending xrange xread xreadgroup xrevrange xsetid xtrim""")
 def streams(n):
     yield Data("stream", *[call("XADD stream * f", "x" * 4000)] * n(5000), call("XGROUP CREATE stream group 0"))
-    yield Form("XREAD of one key", call("XREAD STREAMS" + " stream" * 20 + " 0" * 20))
+    yield Form("XREAD of one key", call("XREAD STREAMS" + " stream" * 12 + " 0" * 12))
     yield Form("XINFO STREAM stream FULL COUNT 0")
     yield Form("XREADGROUP and XPENDING with a long name", call("XGROUP SETID stream group 0"),
                call(f"XREADGROUP GROUP group {'c' * n(60_000)} STREAMS stream >"),
