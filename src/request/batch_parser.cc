@@ -1,5 +1,6 @@
 #include "request/batch_parser.h"
 
+#include <algorithm>
 #include <span>
 #include <string_view>
 #include <vector>
@@ -20,6 +21,17 @@ namespace {
 // The parser's span, the batch's view, and the copy of one while its vector grows.
 constexpr size_t kBytesPerArgument = 48;
 
+// Returns true if input of `bytes` would crowd the account now, but not after the others have
+// ended.
+bool AwaitsOtherRequests(uint64_t bytes) {
+  memory::Account& account = memory::Account::OfProcess();
+  const uint64_t capacity = account.Capacity();
+  const uint64_t others = account.reserved(memory::Use::kInput) +
+                          account.reserved(memory::Use::kWrites) +
+                          account.reserved(memory::Use::kReplies);
+  return others > capacity / 4 && others + bytes > capacity / 2 && bytes < capacity + others;
+}
+
 // Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
 // body.
 bool IsHttp(std::string_view command) {
@@ -34,6 +46,7 @@ bool BatchParser::Parse(net::Connection& connection, Requests& requests) {
   while (!any && !failed_ && connection.input().Pull(parser_.bytes_wanted()))
     any = ParseInput(connection, requests);
   connection.SetReadHint(parser_.bytes_wanted());
+  if (any) waits_ = 0;
   parsed_bytes_ = requests.bytes_held() + requests.arg_count() * sizeof(std::string_view);
   if (any || !parser_.can_skip() || skipping_) {
     const size_t bytes = parsed_bytes_ + connection.input().size();
@@ -99,15 +112,36 @@ bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
   }
   Finish(connection, requests, used);
   if (!requests.empty() || !parser_.can_skip()) return !requests.empty();
-  // Most commands copy their arguments, so a request must fit twice. Only what has arrived counts,
-  // or a client could take the account by announcing a value.
-  const size_t bytes = input.size() + parser_.args_held() * kBytesPerArgument;
-  const size_t held = bytes + connection.input().size();
-  if (bytes <= kUnreservedClientBytes) {
+  return !ReservePartial(connection) && SkipInput(connection, requests);
+}
+
+// Returns false if the partial request does not fit. Most commands copy their arguments, so it must
+// fit twice. In a burst of large requests, the later ones wait in their sockets, which leaves
+// memory for running the earlier ones.
+bool BatchParser::ReservePartial(net::Connection& connection) {
+  // A client must not take the whole account by announcing a value.
+  constexpr size_t kAnnouncedBytesMax = 8 << 20;
+  constexpr int64_t kRetryMs = 10;
+  constexpr int kWaitsMax = 300;
+  const size_t arrived = connection.input().data().size();
+  const size_t overhead = parser_.args_held() * kBytesPerArgument;
+  const size_t held = connection.input().size() + overhead;
+  if (arrived + overhead <= kUnreservedClientBytes) {
     memory_.Resize(held);
-    return false;
+    return true;
   }
-  return !memory_.TryResize(held) && SkipInput(connection, requests);
+  const size_t expected = std::max(arrived, std::min(parser_.bytes_wanted(), kAnnouncedBytesMax));
+  const size_t bytes = held - arrived + 2 * expected;
+  if (waits_ < kWaitsMax && bytes > memory::Account::kSmallBytes) {
+    memory_.Resize(0);  // Requests that wait must not hold each other up.
+    if (AwaitsOtherRequests(bytes)) {
+      ++waits_;
+      connection.Suspend(kRetryMs);
+      return true;
+    }
+    waits_ = kWaitsMax;
+  }
+  return memory_.TryResize(bytes);
 }
 
 // Drops a request as it arrives. Closing the connection instead would hide the error from a client
@@ -125,7 +159,7 @@ bool BatchParser::SkipInput(net::Connection& connection, Requests& requests) {
 }
 
 // Consumes `used` bytes of input, and reports a protocol error after them.
-void BatchParser::Finish(net::Connection& connection, Requests& requests, size_t used) {
+inline void BatchParser::Finish(net::Connection& connection, Requests& requests, size_t used) {
   connection::ClientRecord::Count(state_.record->input_bytes, used);
   stats_.Local().Add(Counter::kInputBytes, used);
   if (used > 0 || !requests.empty()) requests.TakeInput(connection, used);

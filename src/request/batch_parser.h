@@ -29,6 +29,7 @@ class BatchParser {
 
  private:
   bool ParseInput(net::Connection& connection, Requests& requests);
+  bool ReservePartial(net::Connection& connection);
   bool SkipInput(net::Connection& connection, Requests& requests);
   void Finish(net::Connection& connection, Requests& requests, size_t used);
   void CloseHttpClient(net::Connection& connection);
@@ -38,6 +39,7 @@ class BatchParser {
   Stats& stats_;
   resp::RequestParser parser_;
   std::string protocol_error_;
+  int waits_ = 0;  // How often the partial request has waited for memory.
   bool failed_ = false;
   bool skipping_ = false;                            // The partial request did not fit into memory.
   memory::Reservation memory_{memory::Use::kInput};  // For the last batch and the input after it.

@@ -538,8 +538,8 @@ ClientLimit Session::CheckProgress(int64_t now_ms) {
   const size_t input = connection_->input().size();
   const size_t unsent = connection_->unsent_bytes();
   const uint64_t moved = record_->input_bytes + input + record_->output_bytes - unsent;
-  const bool awaits_server =
-      connection_->queued() || (in_flight_ && !record_->Has(connection::ClientRecord::kWaits));
+  const bool awaits_server = connection_->queued() || connection_->suspended() ||
+                             (in_flight_ && !record_->Has(connection::ClientRecord::kWaits));
   if (awaits_server || input + unsent + record_->queued_bytes <= kUnreservedClientBytes ||
       moved - progress_bytes_ > kUnreservedClientBytes) {
     progress_bytes_ = moved;
@@ -550,7 +550,8 @@ ClientLimit Session::CheckProgress(int64_t now_ms) {
     return ClientLimit::kContainer;
   const bool full = unread_since_ns_ != 0 && input >= kMaxInputAhead && !connection_->reading() &&
                     !state_.input_ended() && !state_.closing();
-  return full && now_ms - progress_ms_ > kStuckMs ? ClientLimit::kQueryBuffer : ClientLimit::kNone;
+  if (!full || now_ms - progress_ms_ <= kStuckMs) return ClientLimit::kNone;
+  return input >= InputLimit() ? ClientLimit::kQueryBuffer : ClientLimit::kContainer;
 }
 
 void Session::ReserveUnsent() {

@@ -39,13 +39,25 @@ def test_a_request_that_does_not_fit_is_skipped(start_node, tls):
     wait_released(node)
 
 
+def test_large_requests_take_turns(node):
+    cap(node, 16 * MB)
+    first, second = node.client(), node.client()
+    first.send(encode("EXISTS", bytes(4 * MB))[:-1])
+    wait_until("its input counts", lambda: reserved(node, "input") > 8 * MB)
+    request = encode("EXISTS", bytes(4 * MB))
+    second.send(request[:30_000])
+    wait_until("the second request has begun", lambda: b" qbuf=30000 " in node.command("CLIENT", "LIST"))
+    first.send(b"\n")
+    second.send(request[30_000:])
+    assert (first.read(), second.read()) == (0, 0)
+
+
 def test_a_stalled_sender_gives_way(node):
     cap(node, 16 * MB)
     request = ("EXISTS", bytes(6 * MB))
     stalled = node.client()
     stalled.send(encode(*request)[:-1])
     wait_until("its input counts", lambda: reserved(node, "input") > 12 * MB)
-    assert is_oom(node.command(*request))
     assert node.command("SET", "small", 1) == "OK"
     wait_until("the other client gets the memory", lambda: node.command(*request) == 0, pause=0.2)
     with pytest.raises(ConnectionError):
