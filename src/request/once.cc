@@ -25,7 +25,6 @@ namespace {
 // mistaken for receipts.
 constexpr std::string_view kReceiptMagic = "\xffonce1";
 constexpr size_t kFingerprintBytes = 20;
-constexpr size_t kReceiptReplyBytesMax = 64 << 10;
 
 // --- keys and memory ---
 

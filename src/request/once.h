@@ -13,6 +13,9 @@
 
 namespace kiwi::commands {
 
+// A receipt stores a reply of at most this size.
+inline constexpr size_t kReceiptReplyBytesMax = 64 << 10;
+
 // The logged form: _once receipt-key seconds resp-version fingerprint refusal [command [arg ...]]
 inline constexpr std::string_view kLoggedOnce = "_once";
 inline constexpr size_t kLoggedOnceArgs = 6;

@@ -14,6 +14,7 @@
 #include "commands/scripting/script_call.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/type.h"
+#include "request/once.h"
 #include "request/thread_state.h"
 #include "request/upload.h"
 
@@ -64,7 +65,7 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
   const commands::CommandSpec& spec = *command.spec;
   const uint64_t text_bytes = TextBytes(args);
   if (command.Is(commands::Special::kOnce)) {
-    known_ += 2 * text_bytes;  // ONCE takes no uploads.
+    known_ += 2 * text_bytes + commands::kReceiptReplyBytesMax;  // ONCE takes no uploads.
     const auto inner = commands::FindWrappable(args.subspan(commands::kOnceArgs));
     return !inner || Add(inner->command, inner->args, db_index);
   }

@@ -165,6 +165,9 @@ def keys(n):
                error="IOERR")
     yield Form(f"COPY large out{COPY}", undo=call(f"DEL out{COPY}"))
     yield Form(f"ONCE out{COPY} 100 GETEX large EX 100000", undo=call(f"DEL out{COPY}"))
+    yield string("medium", n(60_000))
+    yield Form("many receipts", *(call(f"ONCE {COPY}:{i} 100 GETEX medium EX 100000") for i in range(n(60))),
+               undo=call("DEL" + numbered(f"{COPY}:#", n(60))))
 
 
 @family("""json.arrappend json.arrindex json.arrinsert json.arrlen json.arrpop json.arrtrim json.clear

@@ -70,8 +70,10 @@ class Sender:
         try:
             if events & selectors.EVENT_READ:
                 data = self.scratch[:self.sock.recv_into(self.scratch)]
+                # Invalidations may follow the end.
+                ended = END in self.tail + data[:200] or self.scratch.obj.find(END, 0, len(data)) >= 0
                 self.head, self.tail = self.head or bytes(data[:60]), (self.tail + data[-200:])[-200:]
-                return bool(data) and END not in self.tail
+                return bool(data) and not ended
             if rest := self.unsent[0][self.sock.send(self.unsent[0]):]:
                 self.unsent[0] = rest
             else:
