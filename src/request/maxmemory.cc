@@ -141,7 +141,11 @@ Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* b
 
 uint64_t Evictor::limit() const {
   const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
-  return maxmemory - std::min(maxmemory / 2, pressure_->cut_bytes());
+  const uint64_t cut = pressure_->cut_bytes();
+  if (cut <= maxmemory / 2) return maxmemory - cut;
+  // The cut may come from a smaller member, or from before a change of maxmemory.
+  static const uint64_t container = memory::LimitBytes();
+  return std::max(maxmemory - std::min(maxmemory, cut), std::min(maxmemory, container) / 2);
 }
 
 bool Evictor::enabled() const {

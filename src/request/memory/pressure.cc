@@ -63,8 +63,9 @@ Pressure::Report Pressure::Tick(const Relief& relief) {
   if (sample_ != nullptr) Sample();
   // Scattered evictions free few pages until they are followed by defragmentation. So the next cut
   // waits for both.
-  const auto evicting = [&relief](uint64_t cut) {
-    return cut != 0 && relief.data_bytes + cut > relief.maxmemory + relief.maxmemory / 64;
+  const uint64_t slack = std::min(relief.maxmemory, usage_.limit_bytes) / 64;
+  const auto evicting = [&relief, slack](uint64_t cut) {
+    return cut != 0 && relief.data_bytes + cut > relief.maxmemory + slack;
   };
   if (own_verdict_ == Verdict::kAdmit) {
     own_cut_bytes_ -= std::min(own_cut_bytes_, usage_.BytesBelow(kHighPercent) / kMemoryPerByte);
@@ -72,7 +73,9 @@ Pressure::Report Pressure::Tick(const Relief& relief) {
     const uint64_t unused = relief.maxmemory - std::min(relief.maxmemory, relief.data_bytes);
     own_cut_bytes_ = unused + usage_.BytesAbove(kGoalPercent);
   }
-  own_cut_bytes_ = std::min(own_cut_bytes_, relief.maxmemory / 2);
+  // maxmemory may be several times as large as the container.
+  const uint64_t kept_min = std::min(relief.maxmemory, usage_.limit_bytes) / 2;
+  own_cut_bytes_ = std::min(own_cut_bytes_, relief.maxmemory - kept_min);
   const bool hopeful = relief.defragmenting || evicting(own_cut_bytes_);
   if (own_verdict_ == Verdict::kWait && (!hopeful || now_ns - waits_since_ns_ > kPressureWaitNsMax))
     own_verdict_ = Verdict::kRefuse;

@@ -259,8 +259,9 @@ def test_a_durable_node_without_maxmemory_refuses_writes(limit, chance):
         assert not group.kills()
 
 
-def test_a_durable_node_evicts_if_maxmemory_fills_its_container(limit, chance):
-    options = {"raft.fsync": "no", "maxmemory": limit, "maxmemory-policy": "allkeys-lru"}
+@pytest.mark.parametrize("factor", [1, 16])
+def test_a_durable_node_evicts_if_maxmemory_fills_its_container(limit, factor, chance):
+    options = {"raft.fsync": "no", "maxmemory": factor * limit, "maxmemory-policy": "allkeys-lru"}
     with memory_cgroups(1, limit) as (group,), contextlib.closing(Server(options)) as node:
         node.launcher = group.launcher()
         value = chance.randbytes(100_000)
