@@ -50,4 +50,12 @@ bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& com
   return bytes + (intersects ? smallest * keys.size() : total) <= bytes_max;
 }
 
+bool TakesUploads(const commands::Command& command) {
+  return command.Is(commands::kWrite) && command.spec->handler != nullptr &&
+         command.spec->find_keys == nullptr && command.spec->keys.first > 0 &&
+         !command.Is(commands::kInternal | commands::kAllStripes | commands::kScript |
+                     commands::kBlocking | commands::kWritesIfStored) &&
+         !command.Is(commands::Special::kMigrate);
+}
+
 }  // namespace kiwi::request

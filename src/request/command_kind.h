@@ -93,4 +93,7 @@ bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& com
                       commands::Args args, int db, const keyspace::AccessContext& access,
                       size_t bytes_max = kSmallValueBytes);
 
+// Returns true if the command's large non-key arguments may be uploaded in pieces.
+bool TakesUploads(const commands::Command& command);
+
 }  // namespace kiwi::request

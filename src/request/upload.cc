@@ -17,6 +17,7 @@
 #include "keyspace/change.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
+#include "request/command_kind.h"
 #include "request/errors.h"
 
 namespace kiwi::commands {
@@ -53,7 +54,7 @@ bool ReadCall(Args args, UploadedCall* call) {
   call->uploads = uploads;
   call->args = args.subspan(UploadedCall::kFirst + 2 * uploads);
   call->command = CommandTable::Get().Find(call->args);
-  return call->command != nullptr && TakesUploads(*call->command) &&
+  return call->command != nullptr && request::TakesUploads(*call->command) &&
          CommandTable::ArityOk(*call->command, call->args.size());
 }
 
@@ -109,13 +110,6 @@ constexpr CommandSpec kUploadCommands[] = {
 
 }  // namespace
 
-bool TakesUploads(const Command& command) {
-  return command.Is(kWrite) && command.spec->handler != nullptr &&
-         command.spec->find_keys == nullptr && command.spec->keys.first > 0 &&
-         !command.Is(kInternal | kAllStripes | kScript | kBlocking | kWritesIfStored) &&
-         !command.Is(Special::kMigrate);
-}
-
 Family UploadCommands() { return {Group::kServer, kUploadCommands}; }
 
 }  // namespace kiwi::commands
@@ -126,7 +120,7 @@ std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, comma
   const bool any = std::any_of(args.begin(), args.end(),
                                [](std::string_view arg) { return arg.size() >= kUploadBytesMin; });
   std::vector<int> keys;
-  if (!any || !commands::TakesUploads(command) ||
+  if (!any || !TakesUploads(command) ||
       !commands::CommandTable::KeyPositions(command, args, &keys)) {
     return nullptr;
   }

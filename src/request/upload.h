@@ -34,9 +34,6 @@ inline constexpr std::string_view kWithUploadsCommand = "_with-uploads";
 inline constexpr std::string_view kUploadLostError =
     "TRYAGAIN The cluster has not received the whole value; nothing has changed";
 
-// Returns true if the command's large non-key arguments may be uploaded in pieces.
-bool TakesUploads(const Command& command);
-
 }  // namespace kiwi::commands
 
 namespace kiwi::request {

@@ -14,9 +14,9 @@
 #include "commands/scripting/script_call.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/type.h"
+#include "request/command_kind.h"
 #include "request/once.h"
 #include "request/thread_state.h"
-#include "request/upload.h"
 
 namespace kiwi::request {
 
@@ -28,7 +28,7 @@ namespace {
 // An argument is copied into a record and into an entry, and a replay needs a view of it. An upload
 // has only a few pieces in flight.
 uint64_t LoggedBytes(const Command& command, Args args) {
-  const size_t copied_max = commands::TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
+  const size_t copied_max = TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
   uint64_t bytes = 0;
   for (const std::string_view arg : args) bytes += std::min(arg.size(), copied_max) + sizeof(arg);
   return 2 * bytes;
