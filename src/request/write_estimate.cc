@@ -30,7 +30,8 @@ namespace {
 uint64_t LoggedBytes(const Command& command, Args args) {
   const size_t copied_max = TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
   uint64_t bytes = 0;
-  for (const std::string_view arg : args) bytes += std::min(arg.size(), copied_max) + sizeof(arg);
+  for (const std::string_view arg : args)
+    bytes += std::min(arg.size(), copied_max) + sizeof(std::string_view);
   return 2 * bytes;
 }
 

@@ -233,7 +233,7 @@ void Keys(Context& ctx) {
     SpendOnWalk(ctx, UINT64_MAX);
     ctx.db.ForEach([&](const Object& object) {
       if (ctx.deferred != nullptr ? pattern.slow() : pattern.too_complex()) return;
-      if (pattern.Matches(object.key()) && memory.Add(2 * sizeof(keys[0])))
+      if (pattern.Matches(object.key()) && memory.Add(2 * sizeof(std::string_view)))
         keys.push_back(object.key());
     });
     if (!memory.Check(ctx.reply)) return;
@@ -317,7 +317,7 @@ void ScanKeys(Context& ctx, const ScanOptions& options) {
   if (options.count <= kMaxStepsAtOnce || ctx.deferred == nullptr) {
     const auto visit = [&](const Object& object) {
       if ((options.match.slow() && ctx.deferred != nullptr) || !IsOfType(options, object)) return;
-      if (options.match.Matches(object.key()) && memory.Add(2 * sizeof(keys[0])))
+      if (options.match.Matches(object.key()) && memory.Add(2 * sizeof(std::string_view)))
         keys.push_back(object.key());
     };
     next = ctx.db.Scan(options.cursor, options.count, visit, options.slot);

@@ -69,11 +69,11 @@ void DatabaseUsage::AddStats(metrics::Report& out) const {
   rows.Gauge("used_memory_protected",
              {"kiwi_protected_bytes", "Memory of the databases that are protected from eviction."},
              protected_bytes_.load());
-  const std::map<int, uint64_t>& databases = bytes_by_db_;
-  for (const auto& [db, bytes] : databases) rows.Field(fmt::format("used_memory_db_{}", db), bytes);
+  for (const auto& [db, bytes] : bytes_by_db_)
+    rows.Field(fmt::format("used_memory_db_{}", db), bytes);
   rows.Gauges({"kiwi_database_bytes",
                "Memory of each database that holds keys. Search indexes count towards database 0."},
-              [&](metrics::Samples& samples) {
+              [databases = bytes_by_db_](metrics::Samples& samples) {
                 for (const auto& [db, bytes] : databases)
                   samples.Add({{"db", std::to_string(db)}}, bytes);
               });
