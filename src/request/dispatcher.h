@@ -95,6 +95,8 @@ struct Backpressure {
   Pauses full;                              // A priority level of the channel was full.
   Pauses unread;                            // A client left too many replies unread.
   std::atomic<size_t> waiting_requests{0};  // Requests waiting for room in their priority level.
+  // Bytes of input buffered for clients that are paused until they read their replies.
+  std::atomic<size_t> read_ahead{0};
   // Latency sums from net loops that have exited. A running loop keeps its sums in its LoopState.
   LatencySum delayed;  // Batches that waited for room in their level.
   LatencySum others;

@@ -419,6 +419,9 @@ namespace {
 
 constexpr size_t kUnauthenticatedInputMax = size_t{1} << 20;
 constexpr size_t kUnauthenticatedOutputMax = 64 << 10;
+// Read-ahead for a client stops while all other clients together hold more bytes than this. The
+// account alone would let clients that never read take half of a large machine.
+constexpr size_t kReadAheadOfOthers = 32 << 20;
 // A client is closed after this time if it reads no replies while its requests fill the input
 // buffer.
 constexpr int64_t kStuckMs = 10'000;
@@ -484,8 +487,10 @@ bool Session::MustAwaitReader() const {
 void Session::AwaitReader(int64_t now_ns) {
   if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
   const size_t input = connection_->input().size();
+  const size_t others = path_.backpressure.read_ahead.fetch_add(input - read_ahead_) - read_ahead_;
+  read_ahead_ = input;
   if (!parser_.failed() && !state_.closing() && input < InputLimit() &&
-      parser_.ReserveAhead(input + kMaxInputAhead)) {
+      others <= kReadAheadOfOthers && parser_.ReserveAhead(input + kMaxInputAhead)) {
     connection_->SetReadHint(net::Connection::kReadAhead);
     connection_->ResumeReading();
   } else {
@@ -528,6 +533,7 @@ void Session::EndUnread(int64_t now_ns) {
   if (unread_since_ns_ == 0) [[likely]]
     return;
   path_.backpressure.unread.End(std::exchange(unread_since_ns_, 0), now_ns);
+  path_.backpressure.read_ahead -= std::exchange(read_ahead_, 0);
   if (connection_ != nullptr) connection_->SetReadHint(0);
 }
 

@@ -125,6 +125,7 @@ class Session final : public net::Connection::Handler,
   int64_t over_soft_since_ms_ = 0;
   // When the session began waiting for the client to read its replies, or 0 if it is not waiting.
   int64_t unread_since_ns_ = 0;
+  size_t read_ahead_ = 0;        // The session's share of Backpressure::read_ahead.
   int64_t progress_ms_ = 0;      // When CheckProgress last saw progress.
   uint64_t progress_bytes_ = 0;  // The bytes received and sent until then.
   memory::Reservation unsent_memory_{memory::Use::kReplies};
