@@ -135,14 +135,14 @@ Reservation& Reservation::operator=(Reservation&& other) noexcept {
 }
 
 bool Reservation::TryHold(uint64_t bytes) {
-  if (!account_->TryChange(use_, held_, ShareFor(bytes))) return false;
+  if (!account().TryChange(use_, held_, ShareFor(bytes))) return false;
   held_ = ShareFor(bytes);
   bytes_ = bytes;
   return true;
 }
 
 void Reservation::Hold(uint64_t bytes) {
-  account_->Change(use_, std::exchange(held_, ShareFor(bytes)), ShareFor(bytes));
+  account().Change(use_, std::exchange(held_, ShareFor(bytes)), ShareFor(bytes));
 }
 
 }  // namespace kiwi::memory

@@ -102,11 +102,13 @@ class Account {
 // bytes usually costs one comparison. Not thread-safe, but it may move between threads.
 class Reservation {
  public:
-  explicit Reservation(Use use, Account* account = &Account::OfProcess())
-      : account_(account), use_(use) {}
+  // A null `account` stands for that of the process.
+  explicit Reservation(Use use, Account* account = nullptr) : account_(account), use_(use) {}
   Reservation(Reservation&& other) noexcept;
   Reservation& operator=(Reservation&& other) noexcept;
-  ~Reservation() { Resize(0); }
+  ~Reservation() {
+    if (held_ != 0) Hold(0);
+  }
 
   uint64_t bytes() const { return bytes_; }
   // TryResize and TryGrow return false, and change nothing, if the account has no room.
@@ -126,6 +128,7 @@ class Reservation {
   }
 
  private:
+  Account& account() const { return account_ != nullptr ? *account_ : Account::OfProcess(); }
   bool TryHold(uint64_t bytes);
   void Hold(uint64_t bytes);
 

@@ -333,7 +333,7 @@ constexpr auto kRoomWait = std::chrono::milliseconds(5);
 constexpr uint16_t kRoomWaitsMax = 1000;
 
 // Returns true for a write that only stores a few short arguments, which needs no estimate.
-bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes) {
+inline bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes) {
   return text_bytes <= kSmallValueBytes && args.size() <= kFewArguments &&
          command.Is(commands::kFast | commands::kCheap) && command.spec->excess == nullptr &&
          !command.Is(commands::kScript | commands::kTransaction);

@@ -475,7 +475,7 @@ bool Session::OverInputLimit() {
   return true;
 }
 
-bool Session::MustAwaitReader() const {
+inline bool Session::MustAwaitReader() const {
   const size_t unsent = connection_->unsent_bytes();
   return unsent > services_.settings->reply_backlog() ||
          (unsent > kUnreservedClientBytes && ClientsExhaustMemory());
@@ -560,7 +560,7 @@ ClientLimit Session::CheckProgress(int64_t now_ms) {
   return input >= InputLimit() ? ClientLimit::kQueryBuffer : ClientLimit::kContainer;
 }
 
-void Session::ReserveUnsent() {
+inline void Session::ReserveUnsent() {
   const size_t bytes = connection_->own_unsent_bytes();
   unsent_memory_.Resize(bytes > kUnreservedClientBytes ? bytes : 0);
 }
