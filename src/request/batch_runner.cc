@@ -24,6 +24,7 @@
 #include "request/request_path.h"
 #include "request/thread_state.h"
 #include "request/upload.h"
+#include "request/write_estimate.h"
 
 namespace kiwi::request {
 
@@ -323,7 +324,7 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
     if (request.out_of_memory)
       return path_.recorder.Reject(batch, request,
                                    request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError);
-  } else if (!request.command->Is(commands::kBlocking)) {
+  } else if (!request.command->Is(commands::kBlocking) || GrowsAboveMaxmemory(*request.command)) {
     if (const std::optional<Step> step = path_.memory.ReserveRoom(batch, request)) return *step;
     if (request.lacks_room) return path_.recorder.Reject(batch, request, memory::kNoRoomError);
   }
@@ -433,7 +434,9 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   // The command cannot run yet, because its slot is frozen or the leader is changing. Hand the
   // batch to the dispatcher, so that an ordinary pass does the waiting.
   if (step && step != Step::kDone) return path_.dispatcher.Resume(batch);
-  if (!step) ExecuteWrite(batch, request);
+  // An ordinary pass also waits for memory, or for the locks that an estimate needs.
+  if (!step && ExecuteWrite(batch, request) != Step::kDone && !batch.has_pending_writes())
+    return path_.dispatcher.Resume(batch);
   if (!batch.has_pending_writes()) {  // The command was rejected.
     Advance(batch);
     return Complete(batch);

@@ -392,6 +392,7 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
 std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
   const Args args = batch.ArgsOf(request);
   if (IsPlainWrite(*request.command, args, TextBytes(args))) return std::nullopt;
+  request.lacks_room = false;
   Pass::Room& room = batch.pass.room;
   WriteEstimate estimate(keyspace_, node_->ReadTime().now_ms, room.unapplied);
   const auto add = [&estimate](const QueuedCommands::Queued& queued) {
@@ -416,9 +417,13 @@ std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
     room.unapplied = estimate.unapplied_bytes();
     // Growth brings the next sample forward, even if the arguments are short.
     const memory::Pressure::Verdict verdict = pressure_->Admit(estimate.known_bytes() / 4);
-    // SCRIPT LOAD adds memory although Redis allows it above maxmemory.
-    request.lacks_room = verdict == memory::Pressure::Verdict::kRefuse &&
-                         request.command->full_name == "script|load";
+    // XREADGROUP drains a queue, so it goes on after other writes have stopped, until the account
+    // is empty. Holding even a small share keeps the account's sample current.
+    if (verdict != memory::Pressure::Verdict::kAdmit && GrowsAboveMaxmemory(*request.command) &&
+        GrowthOf(*request.command, args, nullptr) != 0) {
+      room.held.Resize(room.estimated);
+      request.lacks_room = memory::Account::OfProcess().Capacity() == 0;
+    }
     return std::nullopt;
   }
   if (batch.has_pending_writes()) return Step::kEndPass;

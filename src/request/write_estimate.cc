@@ -78,8 +78,8 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
     return true;
   }
 
-  const bool grows =
-      command.Is(commands::kDenyOom) && spec.events.rule != commands::EventRule::kMoves;
+  const bool grows = (command.Is(commands::kDenyOom) || GrowsAboveMaxmemory(command)) &&
+                     spec.events.rule != commands::EventRule::kMoves;
   const uint64_t growth = grows ? GrowthOf(command, args, nullptr) : 0;
   const bool derives = growth == commands::kUnknownGrowth || SearchesJson(command, args);
   const bool pads = HasPadding(command) && growth > kShortGrowth;

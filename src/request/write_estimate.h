@@ -48,6 +48,12 @@ class WriteEstimate {
   std::map<std::string, uint64_t> extended_;  // The size counted for each string that grows.
 };
 
+// Returns true for a write that adds memory although Redis allows it above maxmemory.
+inline bool GrowsAboveMaxmemory(const commands::Command& command) {
+  return command.spec->growth != nullptr && !command.Is(commands::kDenyOom) &&
+         !command.Is(commands::Special::kOnce);
+}
+
 // Returns the total length of the arguments.
 inline uint64_t TextBytes(commands::Args args) {
   uint64_t bytes = 0;

@@ -35,6 +35,8 @@ void ScriptLoad(Context& ctx) {
   ctx.reply.Bulk(ctx.keyspace.scripts().Add(loaded)->sha);
 }
 
+uint64_t GrowthOfScriptLoad(Args args, const keyspace::Db* /*db*/) { return GrowthOfArgs(args); }
+
 void ScriptExists(Context& ctx) {
   const Args shas = ctx.args.subspan(2);
   ctx.reply.Array(shas.size());
@@ -95,7 +97,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
          {.tips = "request_policy:all_shards response_policy:one_succeeded"}),
     Spec("load", ScriptLoad, 3, kNoScript | kStale | kLogged, kNoKeys,
          {"script", "2.6.0", "O(N) where N is the length of the script", "Stores a script."},
-         {.tips = kTipsForAllNodes}),
+         {.tips = kTipsForAllNodes, .growth = GrowthOfScriptLoad}),
     Spec("show", ScriptShow, 3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
          {"sha1", "8.0.0", "O(N) where N is the length of the script",
           "Returns the text of a stored script."},

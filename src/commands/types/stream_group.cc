@@ -805,7 +805,8 @@ constexpr CommandSpec kXgroupSubcommands[] = {
     Spec("setid", GroupSetId, -5, kWrite, SubcommandKey(kKeyRW | kKeyUpdate),
          {"key group (id | $) [ENTRIESREAD count]", "5.0.0", "O(1)",
           "Sets the id after which a consumer group continues reading."},
-         {.events = {'t', "xgroup-setid"}, .cost = NoCost}),
+         // The admission of a later XREADGROUP must see how many entries it will deliver.
+         {.ends_batch = true, .events = {'t', "xgroup-setid"}, .cost = NoCost}),
 };
 
 constexpr CommandSpec kXinfoSubcommands[] = {

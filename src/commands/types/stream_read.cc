@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <optional>
 #include <string>
+#include <unordered_map>
 #include <unordered_set>
 #include <utility>
 #include <vector>
@@ -478,6 +479,33 @@ Cost ExcessOfGroupRead(const Command& command, Args args, const Db& db) {
   return cost;
 }
 
+// Returns the memory of the pending entries that XREADGROUP adds.
+uint64_t GrowthOfGroupRead(Args args, const Db* db) {
+  constexpr uint64_t kBytesPerPending = 96;
+  const ReadArgs read = ParseRead(args, /*grouped=*/true);
+  if (read.acknowledged || !read.error.empty()) return 0;
+  uint64_t count = 0;
+  std::unordered_map<const Stream*, uint64_t> limits;  // A call may name a stream many times.
+  for (size_t i = 0; i < read.keys.size(); ++i) {
+    if (UpToNul(read.ids[i]) != ">") continue;
+    if (db == nullptr) {
+      if (read.limit > kShortCount - count) return kUnknownGrowth;
+      count += read.limit;
+      continue;
+    }
+    const Object* const object = db->FindNoTouch(read.keys[i]);
+    if (object == nullptr || object->type() != keyspace::Type::kStream) continue;
+    const Stream& stream = StreamOf(*object);
+    limits[&stream] += std::min(read.limit, stream.size());
+  }
+  for (const auto& [stream, limit] : limits) {
+    const StreamGroup* const group = stream->FindGroup(read.group);
+    count +=
+        stream->Count({.from = group != nullptr ? group->last_id : StreamId(), .limit = limit});
+  }
+  return count * kBytesPerPending;
+}
+
 // Blocking::servable for XREAD: one new entry serves all waiting clients.
 size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
   return Blocking::kAllClients;
@@ -613,7 +641,8 @@ constexpr CommandSpec kStreamReadCommands[] = {
           "STREAMS key... id...",
           "5.0.0", kReadCost,
           "Delivers entries to a consumer in a group, optionally waiting for new ones."},
-         {.blocking = &kGroupReads,
+         {.growth = GrowthOfGroupRead,
+          .blocking = &kGroupReads,
           .no_op = {ReadsNothing},
           .is_short = AsksForFewEntries<true>,
           .events = {'t'},

@@ -149,6 +149,11 @@ def streams(n):
     yield Form("XREADGROUP and XPENDING with a long name", call("XGROUP SETID stream group 0"),
                call(f"XREADGROUP GROUP group {'c' * n(60_000)} STREAMS stream >"),
                call("XPENDING stream group - + 5000"))
+    yield Data("fanout", *[call("XADD fanout * f 1")] * n(5000),
+               *(call(f"XGROUP CREATE fanout {i} 0") for i in range(n(1000))))
+    yield Form("XREADGROUP of many groups", call("CLIENT REPLY OFF"),
+               *(call(f"XREADGROUP GROUP {i} c STREAMS fanout >") for i in range(n(1000))), call("CLIENT REPLY ON"),
+               undo=call("DEL fanout"))
 
 
 @family("""clusterscan copy dbsize del dump exists expire expireat expiretime flushall flushdb

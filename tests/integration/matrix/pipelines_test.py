@@ -54,6 +54,8 @@ EXCEPTIONS = [
      ["multi"], "keys scan"),
     ("These commands run detached on a worker, and propose their own writes.", ["plain"],
      "ft.aliasadd ft.aliasdel ft.aliasupdate ft.alter ft.create ft.dropindex"),
+    ("The admission of a later XREADGROUP must see how many entries it will deliver.",
+     ["plain", "multi"], "xgroup|setid"),
 ]
 
 
