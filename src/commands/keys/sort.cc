@@ -15,6 +15,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/runaways.h"
 #include "commands/core/spec.h"
 #include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
@@ -355,7 +356,10 @@ void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items
     if (gets.empty()) add(item.element);
     if (!VisitValues(ctx.db, item.element, gets, meter, add)) return RefuseOverBudget(ctx);
   }
-  if (!gets.empty()) Spend(ctx.budget, {.growth = bytes});
+  if (!gets.empty()) {
+    Spend(ctx.budget, {.growth = bytes});
+    NoteUnforeseenGrowth(ctx.keyspace, ctx.db.access(), bytes);
+  }
   ctx.db.Delete(key);
   if (!values.empty()) {
     ListWriter list(ctx.db, key);

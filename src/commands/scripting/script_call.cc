@@ -289,6 +289,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
                                                   : lua::InterpreterLease::For::kRead);
   Budget& budget = host.budget();
+  const int64_t growth_left = budget.growth_left();
   for (const std::string_view input : ScriptInputs(ctx.args))
     budget.Grant({.growth = ElementGrowth(input.size())});
   const int64_t limit = budget.work_left();
@@ -313,7 +314,10 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
        .repeats_program = repeats,
        .portable_numbers = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12},
       host, ctx.reply);
-  if (applied) NoteScriptEnd(ctx, result.stop, begin);
+  if (applied) {
+    NoteScriptEnd(ctx, result.stop, begin);
+    NoteUnforeseenGrowth(ctx.keyspace, ctx.db.access(), growth_left - budget.growth_left());
+  }
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
     NoteRunaway(ctx.keyspace.records(), ctx.db.access());

@@ -222,6 +222,10 @@ def scripts(n):
                script("EVAL_RO", "local s = redis.call('GET', 'large') return {" + "s," * 50 + "}"))
     yield Form("a script grows a value",
                script("EVAL", f"for i = 1, 50 do redis.call('SETRANGE', 'out', i * {n(8 * MB)}, 'x') end"))
+    store = "redis.call('SETRANGE', KEYS[1], ARGV[1], 'x')"
+    yield Data("modest", call("EVAL", store, 1, "modest", 1))
+    yield Form("a modest script suddenly stores much", *(call("EVAL", store, 1, i, n(MB)) for i in range(n(300))),
+               undo=call("DEL" + numbered("#", n(300))))
     yield Form("SCRIPT LOAD", call("SCRIPT LOAD", f"return '{COPY}{'x' * n(3 * MB)}'"), undo=call("SCRIPT FLUSH"))
     yield Form("an endless script", script("EVAL", write + f"for i = 1, {n(10 ** 12)} do end"), runaway=True)
 
