@@ -150,6 +150,15 @@ TEST_F(ExpireTest, PersistRemovesTheTime) {
   EXPECT_EQ(Run("ttl a"), "-1");
 }
 
+TEST_F(ExpireTest, ALateEvictionSkipsADatabaseThatIsNowProtected) {
+  Run("mset early 1 late 1");
+  EXPECT_EQ(Run("_evict 1 early"), "1");
+  keyspace::KeyspaceOptions options = keyspace().options();
+  options.maxmemory_evict_databases = 1 << 1;
+  ASSERT_TRUE(keyspace().ChangeSettings(options).ok());
+  EXPECT_EQ(Run("_evict 2 late"), "0");
+}
+
 TEST_F(ExpireTest, TheExpiryCycleRemovesOnlyExpiredKeys) {
   Run("set gone 1 px 10");
   Run("set renewed 1 px 10");
