@@ -43,6 +43,15 @@ std::string ProblemOf(const Value& entry, const Value* own) {
   return health::If((*own)["ready"].text == "no", "it does not count toward the quorum yet");
 }
 
+// Returns true if clients can write through the node, provided that its leader commits.
+bool PassesWritesOn(const Value& status) {
+  const auto refuses = [](const Finding& finding) {
+    return finding.severity == Severity::kUnavailable || finding.name == "read-only";
+  };
+  return status["forwards_writes"].text == "yes" &&
+         std::ranges::none_of(ConditionsOf(status), refuses);
+}
+
 }  // namespace
 
 bool IsReachable(const Value& member) {
@@ -67,6 +76,8 @@ void Findings::AddGroup(const std::string& shard, const Value& status,
                         const std::map<std::string, Value>& members) {
   std::map<std::string, const Value*> nodes = {{status["node_id"].text, &status}};
   for (const auto& [id, own] : members) nodes.emplace(id, &own);
+  const bool any_passes =
+      std::ranges::any_of(nodes, [](const auto& node) { return PassesWritesOn(*node.second); });
   for (const auto& [id, own] : nodes) {
     // If the leader stops next, the others must already be connected to each other.
     for (const Value& other : (*own)["members"].items) {
@@ -74,7 +85,9 @@ void Findings::AddGroup(const std::string& shard, const Value& status,
         unseen_ = PlaceOf(shard, {id}) + ": it does not see node " + other["id"].text + " as ready";
     }
     for (Finding& finding : ConditionsOf(*own)) {
-      if (own == &status && finding.severity == Severity::kUnavailable && outage_.empty())
+      // min-replicas-to-write applies only to a node's own clients.
+      const bool stops_all = own == &status && !(finding.name == "too-few-replicas" && any_passes);
+      if (stops_all && finding.severity == Severity::kUnavailable && outage_.empty())
         outage_ = PlaceOf(shard, {id}) + ": " + finding.message;
       // These last until the node's next health check, even if it lists the member as ready.
       if (unseen_.empty() && (finding.name == "member-down" || finding.name == "member-behind"))

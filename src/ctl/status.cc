@@ -86,11 +86,25 @@ struct GroupStatus {
     }
     if (status.list) all->AddGroup(shard, status, members);
   }
+  // Returns the node's own reply, or null if it has not answered.
+  const Value* ReplyOf(const std::string& id) const {
+    if (status.list && id == status["node_id"].text) return &status;
+    const auto asked = members.find(id);
+    return asked != members.end() ? &asked->second : nullptr;
+  }
   // Prefers the member's own figure to the leader's, which may be half a second old.
   std::string AppliedCell(const Value& member) const {
-    if (member["id"].text == status["node_id"].text) return Cell(status["applied_index"]);
-    const auto asked = members.find(member["id"].text);
-    return Cell(asked != members.end() ? asked->second["applied_index"] : member["applied"]);
+    const Value* const own = ReplyOf(member["id"].text);
+    return Cell(own != nullptr ? (*own)["applied_index"] : member["applied"]);
+  }
+  // Returns "healthy", or else the severity and the name of the node's worst condition.
+  std::string VerdictOn(uint64_t id) const {
+    const Value* const own = ReplyOf(std::to_string(id));
+    if (own == nullptr) return "no answer";
+    const std::vector<Finding> conditions = ConditionsOf(*own);
+    if (conditions.empty() || conditions.front().severity == health::Severity::kWarning)
+      return "healthy";
+    return fmt::format("{}: {}", NameOf(conditions.front().severity), conditions.front().name);
   }
 };
 
@@ -368,7 +382,7 @@ std::string Overview::ShardTable() const {
   std::vector<TableRow> rows = {{"shard", "state", "slots", "keys", "size", "ranges"}};
   for (size_t i = 0; i < reports_.size(); ++i) {
     const Shard& shard = topology_.shards[i];
-    const bool draining = shard.draining && reports_[i].Health() != "down";
+    const bool draining = shard.draining && reports_[i].Health() == "ok";
     rows.push_back({std::to_string(shard.id),
                     std::string(draining ? "draining" : reports_[i].Health()),
                     std::to_string(shard.slots.size()), std::to_string(shard.keys),
@@ -379,7 +393,7 @@ std::string Overview::ShardTable() const {
 
 std::string Overview::NodeTable() const {
   std::vector<TableRow> rows = {{"shard", "node", "role", "raft", "clients", "link", "state",
-                                 "applied", "lag", "health", "reason"}};
+                                 "applied", "lag", "score", "health"}};
   for (size_t i = 0; i < reports_.size(); ++i) {
     const Shard& shard = topology_.shards[i];
     for (const ShardNode& node : shard.nodes) {
@@ -388,7 +402,8 @@ std::string Overview::NodeTable() const {
       rows.push_back({std::to_string(shard.id), std::to_string(node.id), Cell(member["role"]),
                       node.raft_address, node.address.ToString(), LinkCell(member),
                       Cell(member["state"]), reports_[i].group.AppliedCell(member),
-                      Cell(member["lag_entries"]), Cell(health["score"]), health["reason"].text});
+                      Cell(member["lag_entries"]), Cell(health["score"]),
+                      reports_[i].group.VerdictOn(node.id)});
     }
   }
   return Table(rows);
@@ -433,7 +448,10 @@ Json Overview::ToJson() const {
     const Shard& shard = topology_.shards[i];
     Json health = Json::array();
     for (const ShardNode& node : shard.nodes) {
-      if (const Value entry = HealthOf(shard, node); entry.list) health.push_back(JsonOfMap(entry));
+      const Value entry = HealthOf(shard, node);
+      if (!entry.list) continue;
+      health.push_back(JsonOfMap(entry));
+      health.back()["reason"] = reports_[i].group.VerdictOn(node.id);
     }
     Json migrations = Json::array();
     for (const Value& migration : reports_[i].migrations)

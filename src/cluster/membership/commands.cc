@@ -128,6 +128,7 @@ void RaftStatus(Context& ctx) {
                      {"health", std::string(conditions.summary())},
                      {"ready", YesOrNo(conditions.ready())},
                      {"restartable", YesOrNo(conditions.Find(health::kFailsRestart) == nullptr)},
+                     {"forwards_writes", YesOrNo(!ctx.server->describe_cluster().enabled)},
                      {"write_fault", outage != nullptr ? outage->ToString() : ""},
                      {"leader_address", ToText(report.leader_client)}};
   // Add the field `sharded`, so that a user without permission for SHARD STATUS can still tell that

@@ -217,3 +217,13 @@ def test_a_member_without_cluster_enabled_is_unhealthy_and_does_not_lead(start_s
     assert error_of(first.command("RAFT.TRANSFER_LEADER", plain.id))
     assert plain.status()["term"] == term
     ok(first.command("SET", "key", 1))
+
+
+def test_the_row_of_a_node_without_quorum_names_its_condition(start_shards):
+    shards = start_shards(1, 1)
+    survivor, *others = shards.add_shard(shards.new_cluster(3)).servers
+    for node in others:
+        node.kill()
+    wait_until("it has no quorum", lambda: "no-quorum" in survivor.conditions())
+    rows = re.findall(r"^2 +\d .*", ctl("status", node=shards.leader(0)).stdout, re.M)
+    assert [row.rstrip().split("  ")[-1].strip() for row in rows] == ["unavailable: no-quorum", *["no answer"] * 2]

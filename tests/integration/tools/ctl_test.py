@@ -204,3 +204,11 @@ def test_stopping_the_tool_stops_its_nodes(tmp_path):
                    lambda: all("leader changed" in cluster.log(node) for node in range(3)))
     assert cluster.process.returncode == 0
     assert all(cluster.log(node).rstrip().endswith("stopped") for node in range(3))
+
+
+def test_min_replicas_to_write_is_an_outage_only_on_all_nodes(cluster):
+    assert cluster.leader().command("CONFIG", "SET", "min-replicas-to-write", 5) == "OK"
+    wait_until("the cluster is degraded", lambda: ctl("status", node=cluster.leader()).returncode == 3)
+    for node in cluster.servers:
+        assert node.command("CONFIG", "SET", "min-replicas-to-write", 5) == "OK"
+    assert ctl("status", node=cluster.leader()).returncode == 1
