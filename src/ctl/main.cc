@@ -886,6 +886,9 @@ class CommandLine {
         "Skip the record at which the cluster is stuck, even if it was acknowledged")
         ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
         ->excludes("--shard", "--lost", "--generation", "--plan", "address");
+    command->add_flag("--cancel", recover_.cancel, "Cancel the recovery that the nodes have stored")
+        ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive")
+        ->excludes("--shard", "--lost", "--generation", "--plan", "--skip-poison");
     AddKeyOptions(command);
   }
 

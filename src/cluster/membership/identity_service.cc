@@ -96,7 +96,8 @@ std::optional<bool> HasNoKeys(keyspace::Keyspace& keyspace) {
 // NodeSet, because if the set shrinks and then grows again, the node's pod comes back with its old
 // volume.
 bool AsksAgain(const LocalNode& local, const NodeView& self) {
-  return (self.removed && local.cluster->set().enabled()) || identity::RejoinsAfterFence(self);
+  return (self.removed && local.cluster->set().enabled()) || identity::RejoinsAfterFence(self) ||
+         identity::MissedAutomaticRecovery(self, self.fenced_by);
 }
 
 // Returns the member that has the same address as the joining `node`, or null. Also compares

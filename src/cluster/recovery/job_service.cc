@@ -5,12 +5,14 @@
 
 #include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "base/log.h"
 #include "base/random.h"
 #include "cluster/recovery/plan.h"
 #include "datadir/data_dir.h"
 #include "datadir/small_file.h"
+#include "raft/transport/transport.h"
 #include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
 
@@ -18,7 +20,7 @@ namespace kiwi::recovery {
 namespace {
 
 constexpr health::Kind kRecovering = {"recovering", health::Severity::kDegraded, health::kNoEffect,
-                                      "kiwi-ctl recover shows its progress"};
+                                      "kiwi-ctl recover shows its progress, and --cancel ends it"};
 constexpr health::Kind kRecovered = {
     "recovered-after-power-cut", health::Severity::kWarning, health::kNoEffect,
     "check the last writes before the crash; raft.fsync always prevents such a loss"};
@@ -82,6 +84,17 @@ Result<bool> HasSpread(identity::Nodes& nodes, const identity::Job& job) {
   return spread;
 }
 
+std::vector<raft::Member> ListHeardMembers(membership::Cluster& cluster) {
+  constexpr int64_t kSilenceMsMax = 1000;  // A running member sends something twice a second.
+  const std::vector<raft::PeerLinkStats> links = cluster.transport().stats();
+  std::vector<raft::Member> heard = cluster.addresses().reported();
+  std::erase_if(heard, [&links](const raft::Member& member) {
+    const auto link = std::ranges::find(links, member.id, &raft::PeerLinkStats::id);
+    return link == links.end() || !link->connected || link->SilentMs() >= kSilenceMsMax;
+  });
+  return heard;
+}
+
 std::string DescribeJob(const identity::Job& job, const Status& activity) {
   if (IsBlocked(activity)) {
     return fmt::format("{} has stopped, because {}; {}", job.title, activity.message(),
@@ -101,6 +114,8 @@ JobService::JobService(const membership::LocalNode& local, membership::IdentityS
       healer_(local, identity) {
   identity_.Serve(identity::kStoreJob, std::bind_front(&JobService::Accept, this),
                   identity_.admin());
+  identity_.Serve(
+      identity::kCancelJob, [this](uint64_t generation) { return Cancel(generation); }, &thread_);
   // This reports on the admin thread's work, so it must not wait for that thread.
   identity_.Serve(identity::kReadJob, [this] {
     thread_.Wake();  // Somebody is waiting for the job's next step.
@@ -209,6 +224,14 @@ void JobService::Drop(const std::shared_ptr<const Stored>& stored, const identit
         local_.clock->MonotonicNs();
 }
 
+bool JobService::Cancel(uint64_t generation) {
+  const std::shared_ptr<const Stored> stored = held();
+  if (stored == nullptr || stored->job.parts.front().generation() != generation) return false;
+  KIWI_LOG(kWarn, "an operator has cancelled the recovery job=\"{}\"", stored->job.title);
+  Drop(stored, identity_.View());
+  return stored->record.has_value();
+}
+
 // --- Reports ---
 
 void JobService::SetActivity(const identity::Job& job, const Status& activity) {
@@ -231,6 +254,7 @@ identity::JobStatus JobService::Describe() const {
       .applied_unix_ms = applied.now_ms + applied.unix_offset_ms,
       .archive = locate_archive_()};
   if (local_.cluster != nullptr) {
+    status.heard = ListHeardMembers(*local_.cluster);
     for (const raft::SnapshotProgress& snapshot : local_.cluster->transfer().progress()) {
       if (snapshot.direction == raft::SnapshotProgress::Direction::kSending) continue;
       status.received_bytes = snapshot.bytes_done;
@@ -289,6 +313,8 @@ void JobService::Tick() {
     if (!IsBlocked(activity)) SetActivity(job, Run(stored, index));
   } else if (identity::HasBegun(part, self)) {
     SetActivity(job, {StatusCode::kBusy, "this node waits for the data and a leader"});
+    // No leader will come if the donor's machine has crashed again.
+    if (job.automatic) RecoverAfterPowerCut();
   } else if (const std::optional<Status> runner = AskRunner(part.nodes.front())) {
     SetActivity(job, *runner);
   } else {
@@ -353,9 +379,10 @@ void JobService::RecoverAfterPowerCut() {
   if (!leaderless) return;
   const identity::NodeView self = identity_.View();
   if (!identity::PlansAutomatically(self) || self.fenced()) return;
+  const std::shared_ptr<const Stored> before = held();
   const Result<identity::Job> job = PlanAutomaticJob(identity_.nodes(), self, kJobEntropy);
   // If this fails, the next round plans again.
-  if (job.ok() && held() == nullptr)
+  if (job.ok() && held() == before)
     (void)identity_.nodes().Ask(job->parts.front().nodes.front(), identity::kStoreJob, *job);
 }
 

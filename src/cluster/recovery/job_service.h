@@ -58,6 +58,7 @@ class JobService {
 
   // These methods run on thread_.
   void Tick();
+  bool Cancel(uint64_t generation);
   Status Run(const std::shared_ptr<const Stored>& stored, size_t index) KIWI_EXCLUDES(file_mu_);
   std::optional<Status> AskRunner(const Address& runner);
   void Drop(const std::shared_ptr<const Stored>& stored, const identity::NodeView& self)

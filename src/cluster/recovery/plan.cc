@@ -178,6 +178,13 @@ Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::N
     if (donor.disk != identity::Disk::kIntact || donor.membership.generation != plan.ended ||
         !start.slots.held.Contains(start.slots.owned))
       return needs_operator;
+    const std::vector<raft::NodeId>& voters = donor.membership.voters;
+    if (id == own && self.membership.voters.empty() && voters.front() != self.self.id)
+      return Status(StatusCode::kBusy, "another voter plans the recovery");
+    // One or two voters may be copies from when the cluster was growing, and the members that they
+    // do not reach may have become its quorum since.
+    if (voters.size() < 3 && (!plan.absent.empty() || plan.initial_members.size() == 1))
+      return needs_operator;
     identity::JobPart& part = job.parts.emplace_back(identity::MakePart(request, plan));
     for (size_t i = 0; i < part.nodes.size(); ++i) {
       KIWI_RETURN_IF_ERROR(

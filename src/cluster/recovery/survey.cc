@@ -96,9 +96,8 @@ class Surveyor {
         std::ranges::any_of(uninitialized_, [](auto& n) { return n.view.has_value(); }))
       return {};
     return {StatusCode::kBusy,
-            fmt::format("{} does not answer ({}); kiwi-ctl needs the nodes' raft secret, and with "
-                        "tls-cluster a node's certificate",
-                        uninitialized_.front().address.ToString(), uninitialized_.front().error)};
+            fmt::format("{} does not answer ({})", uninitialized_.front().address.ToString(),
+                        uninitialized_.front().error)};
   }
 
   // Finds the other shards if the surveyed nodes have lost their shard directory. This works

@@ -16,6 +16,14 @@
 namespace kiwi::ctl {
 namespace {
 
+// Returns the method with its timeout cut to --timeout. Methods that allow more than a minute wait
+// for work that grows with the data, and keep their own.
+rpc::Spec WithinTimeout(rpc::Spec method, int64_t timeout_ms) {
+  if (method.timeout <= 60s)
+    method.timeout = std::min<runtime::Duration>(method.timeout, timeout_ms * 1ms);
+  return method;
+}
+
 // Sends requests through the client port, with RAFT.CALL, to a single node that has no raft port.
 class ClientPortNode final : public identity::Nodes {
  public:
@@ -31,7 +39,7 @@ class ClientPortNode final : public identity::Nodes {
                                const std::string& request) const {
     KIWI_ASSIGN_OR_RETURN(const auto client,
                           ctl::Client::Connect(to, options_.connect, options_.timeout_ms));
-    client->SetTimeout(kSlowReplyMs);
+    client->SetTimeout(WithinTimeout(method, options_.timeout_ms).timeout / 1ms);
     Result<Value> reply = client->Command({"RAFT.CALL", std::string(method.name), request});
     if (!reply.ok())
       return Status(StatusCode::kUnknownOutcome, std::string(reply.status().message()));
@@ -55,7 +63,9 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
     }
     std::istringstream words(text);
     transport.secrets.assign(std::istream_iterator<std::string>(words), {});
-    has_secret_ = !transport.secrets.empty();
+    timeout_ms_ = options.cluster.timeout_ms;
+    if (transport.secrets.empty()) advice_ = "; if the node has a raft.secret, pass --secret-file";
+    if (options.tls.cert.empty()) advice_ += "; with tls-cluster, pass a node's certificate";
     if (!options.tls.cert.empty() && !options.plain) {
       tls::ContextOptions context = ContextOptionsOf(options.tls);
       context.server = context.client;
@@ -69,12 +79,11 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
             rpc::Done<std::string> done) override {
     const auto explain = [this, done = std::move(done)](Result<std::string> reply) {
       // A failed handshake has the code kConfig.
-      if (has_secret_ || reply.status().code() != StatusCode::kConfig)
-        return done(std::move(reply));
-      done(Status(StatusCode::kConfig, std::string(reply.status().message()) +
-                                           "; if the node has a raft.secret, pass --secret-file"));
+      if (reply.status().code() != StatusCode::kConfig) return done(std::move(reply));
+      done(Status(StatusCode::kConfig, std::string(reply.status().message()) + advice_));
     };
-    membership::RemoteNodes(&transport_->calls()).Send(to, method, std::move(request), explain);
+    membership::RemoteNodes(&transport_->calls())
+        .Send(to, WithinTimeout(method, timeout_ms_), std::move(request), explain);
   }
 
  private:
@@ -84,7 +93,8 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
   void OnService(raft::NodeId, raft::ServiceKind, std::string&&) override {}
   void OnServiceDown(raft::NodeId, raft::ServiceEnd) override {}
 
-  bool has_secret_ = false;
+  int64_t timeout_ms_ = 0;
+  std::string advice_;  // The suffix for the error of a failed handshake.
   tls::Store tls_;
   std::unique_ptr<raft::Transport> transport_;
 };

@@ -29,6 +29,9 @@
 #include "backup/restore.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "base/runtime/future.h"
+#include "base/runtime/runtime.h"
+#include "base/thread.h"
 #include "cluster/recovery/plan.h"
 #include "cluster/recovery/survey.h"
 #include "cluster/shards/core/generation.h"
@@ -405,18 +408,32 @@ std::string DescribeAppliedTime(identity::Nodes& nodes, const Address& node) {
   return " (it has applied the writes until " + DescribeMoment(status->applied_unix_ms) + ")";
 }
 
+// The disaster may have hit the archive too, and a bucket or a network mount can hang for minutes.
+Result<backup::Manifest> ReadManifestWithin(const std::string& location, int64_t timeout_ms) {
+  runtime::Future<Result<backup::Manifest>> manifest;
+  const auto read = [location, done = manifest.Completion()] {
+    done(backup::ReadManifest(location));
+  };
+  KIWI_RETURN_IF_ERROR(StartDetachedThread("kiwi-manifest", read));
+  return manifest.Wait(runtime::System().After(timeout_ms * 1ms));
+}
+
 // Compares the data that a recovery keeps with the archive that the nodes know. Returns an empty
-// string if they know none, or if it has nothing newer.
-std::string DescribeNewerArchive(identity::Nodes& nodes, const identity::RecoveryPlan& plan) {
+// string if no archive can have anything newer.
+std::string DescribeNewerArchive(identity::Nodes& nodes, const identity::RecoveryPlan& plan,
+                                 int64_t timeout_ms) {
   std::string location;
-  for (const identity::Surveyed& node : plan.initial_members) {
-    const Result<identity::JobStatus> status = nodes.Ask(node.address, identity::kReadJob);
-    if (status.ok() && location.empty()) location = status->archive;
+  for (const identity::JobStatus& status : ReadJobs(nodes, plan.initial_members)) {
+    if (location.empty()) location = status.archive;
   }
-  if (location.empty()) return {};
+  if (location.empty()) {
+    return plan.lost_with.empty() ? ""
+                                  : "these nodes know of no archive; if one was begun after their "
+                                    "last write, recover with --from and that archive";
+  }
   const identity::NodeView& donor = *plan.initial_members.front().view;
   const std::string advice = "; to keep them, add --from " + ShellCommand({location});
-  const Result<backup::Manifest> manifest = backup::ReadManifest(location);
+  const Result<backup::Manifest> manifest = ReadManifestWithin(location, timeout_ms);
   if (!manifest.ok() || manifest->generation != donor.membership.generation)
     return "the archive, which cannot be read from here, may hold newer writes" + advice;
   const uint64_t kept =
@@ -426,6 +443,32 @@ std::string DescribeNewerArchive(identity::Nodes& nodes, const identity::Recover
   if (manifest->last_index <= (may_differ ? donor.applied_index : kept)) return {};
   return fmt::format("the archive holds newer writes, up to entry {}{}", manifest->last_index,
                      advice);
+}
+
+// Fails if there are signs that a member which the plan gives up is running, perhaps with newer
+// data: another node hears from it, or the nodes have moved, so that it may have moved as well.
+Status CheckAbsentAreGone(identity::Nodes& nodes, const RecoveryPlan& plan) {
+  if (plan.absent.empty()) return {};
+  const auto uncertain = [&plan](const std::string& why) {
+    return RefuseRecovery(fmt::format(
+        "it is uncertain which node has the newest data, because {}. Give the present raft "
+        "addresses of all nodes, or accept the newest data in reach with --from-node {}",
+        why, plan.initial_members.front().view->self.id));
+  };
+  for (const identity::JobStatus& status : ReadJobs(nodes, plan.initial_members)) {
+    for (const raft::Member& member : status.heard) {
+      if (std::ranges::count(plan.absent, member.id, &raft::Member::id) != 0)
+        return uncertain(NameNode(member) + " is running, but has not answered kiwi-ctl");
+    }
+  }
+  for (const identity::Surveyed& node : plan.initial_members) {
+    const raft::Member& self = node.view->self;
+    const raft::Member* const stored = node.view->membership.Find(self.id);
+    if (stored == nullptr || identity::AddressOf(*stored) == identity::AddressOf(self)) continue;
+    return uncertain(fmt::format("{} has moved, and {} may have moved too", NameNode(self),
+                                 NameNode(plan.absent.front())));
+  }
+  return {};
 }
 
 // For a shard that needs no recovery, prints advice on how to repair its nodes individually.
@@ -714,6 +757,10 @@ class Recovery {
                                                 : Source::kSurvivors,
                      .donor = options_.from_node,
                      .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
+    // Only an automatic recovery may keep the timestamp (identity::MissedAutomaticRecovery).
+    const auto began_s = static_cast<uint32_t>(
+        group.Generation() >> (identity::kGenerationRandomBits + identity::kGenerationCounterBits));
+    part->request.time_s = std::max(part->request.time_s, began_s + 1);
     // Trust --generation if it is later than any generation found by the survey. After all disks
     // are lost, only the operator may know the latest one.
     if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
@@ -724,6 +771,8 @@ class Recovery {
                           identity::PlanRecovery(part->request, group.nodes, kDrawEntropy));
     if (options_.generation != 0 && options_.yes)
       KIWI_RETURN_IF_ERROR(CheckNotRunBefore(group, part->plan));
+    if (!replaces_keys() && options_.from_node == 0)
+      KIWI_RETURN_IF_ERROR(CheckAbsentAreGone(nodes_, part->plan));
     std::map<uint64_t, std::string> disks;
     for (const identity::Surveyed& initial_member : part->plan.initial_members) {
       const std::string at = initial_member.address.ToString();
@@ -863,7 +912,8 @@ class Recovery {
         AddLine("loses", "writes that only node " + ids + " have stored");
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
-      if (const std::string newer = DescribeNewerArchive(nodes_, part.plan); !newer.empty())
+      if (const std::string newer = DescribeNewerArchive(nodes_, part.plan, timeout_ms());
+          !newer.empty())
         ShowLine("note", newer);
       if (part.plan.ended > donor.membership.generation) {
         ShowLine("loses", fmt::format("all writes of generation {}, if it has begun on other nodes",
@@ -1138,6 +1188,68 @@ class Recovery {
   bool begun_ = false;
 };
 
+// If the survey has failed, looks only at the nodes that the operator has named.
+std::optional<identity::Job> FindStoredJob(const RaftAccess& access,
+                                           const Result<ClusterSurvey>& cluster) {
+  if (!cluster.ok())
+    return FindJob(*access.nodes, identity::Survey(*access.nodes, access.addresses));
+  std::vector<identity::Surveyed> surveyed;
+  for (const auto& [id, group] : cluster->groups)
+    std::ranges::copy(group.nodes, std::back_inserter(surveyed));
+  return FindJob(*access.nodes, surveyed);
+}
+
+// Removes the job from the nodes of one part, and prints the state in which that leaves the shard.
+// Returns kUnknownOutcome if the part may still be carried out.
+Status CancelPart(identity::Nodes& nodes, const identity::Job& job, const identity::JobPart& part) {
+  // The other nodes follow their runner, so only its reply matters.
+  const Result<bool> has_record =
+      nodes.AskEach(part.nodes, identity::kCancelJob, job.parts.front().generation()).front();
+  bool begun = false;
+  bool fenced = false;
+  for (const identity::Surveyed& node : identity::Survey(nodes, part.nodes)) {
+    begun = begun || (node.view && identity::HasBegun(part, *node.view));
+    fenced = fenced || (node.view && node.view->fenced());
+  }
+  const ShardId id = part.fence.successor.shard;
+  const std::string label =
+      job.parts.size() > 1 || id != shards::kFirstShard ? ShardName(id) : "the cluster";
+  const std::string state = begun ? "has already begun its new generation; kiwi-ctl replace brings "
+                                    "back a node that missed it"
+                            : fenced
+                                ? "keeps its data, but is fenced until you run kiwi-ctl recover"
+                                : "is unchanged";
+  Print(label + " " + state + "\n",
+        Listed("cancelled", {{"shard", id}, {"begun", begun}, {"fenced", fenced}}));
+  if (begun || (has_record.ok() && !*has_record)) return {};
+  const std::string why = has_record.ok() ? "has already ordered the new generation"
+                                          : fmt::format("has not confirmed the cancellation ({})",
+                                                        has_record.status().message());
+  return {StatusCode::kUnknownOutcome,
+          fmt::format("{} {}, so a node that returns may still continue {}; check kiwi-ctl status "
+                      "when it is back",
+                      part.nodes.front().ToString(), why, job.title)};
+}
+
+Status CancelRecovery(const RaftAccess& access, bool yes) {
+  const auto cluster =
+      recovery::SurveyCluster(*access.nodes, access.addresses, {}, shards::kNoShard);
+  const std::optional<identity::Job> job = FindStoredJob(access, cluster);
+  if (!job) {
+    if (cluster.ok()) PrintLine("no node that answers has a recovery to cancel");
+    return cluster.status();
+  }
+  KIWI_RETURN_IF_ERROR(Confirm(
+      "This will cancel " + job->title + ", but undo none of the steps that it has taken.", yes));
+  // The first part goes first, because its runner would store the job on the others again.
+  Status outcome;
+  for (const identity::JobPart& part : job->parts) {
+    Status cancelled = CancelPart(*access.nodes, *job, part);
+    if (outcome.ok()) outcome = std::move(cancelled);
+  }
+  return outcome;
+}
+
 // The result of looking for a stored job.
 struct Resumed {
   bool done = false;       // The job was the one that the flags ask for, and it has ended.
@@ -1150,14 +1262,7 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
                        int64_t timeout_ms) {
   identity::Nodes& nodes = *access.nodes;
   const auto cluster = recovery::SurveyCluster(nodes, access.addresses, {}, options.shard);
-  std::vector<identity::Surveyed> surveyed;
-  if (cluster.ok()) {
-    for (const auto& [id, group] : cluster->groups)
-      std::ranges::copy(group.nodes, std::back_inserter(surveyed));
-  } else {
-    surveyed = identity::Survey(nodes, access.addresses);
-  }
-  const std::optional<identity::Job> job = FindJob(nodes, surveyed);
+  const std::optional<identity::Job> job = FindStoredJob(access, cluster);
   if (!job) return Resumed();
   PrintLine("found " + job->title + " on the nodes");
   const bool repeats =
@@ -1185,7 +1290,7 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
     return Resumed{.unfinished = job->title};
   return RefuseRecovery(fmt::format(
       "{} is unfinished: {}. Remove that obstacle, or repeat the command that began it. To "
-      "abandon it and keep the present keys, give --from-node ID for each shard",
+      "abandon it and keep the present keys, run kiwi-ctl recover --cancel first",
       job->title, last));
 }
 
@@ -1194,7 +1299,7 @@ Result<Resumed> Resume(const RaftAccess& access, const RecoverOptions& options,
 Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) {
   Report({{"recovered", Json::array()}});
   const bool plain = options.from.empty() && options.from_node == 0 && !options.empty &&
-                     options.password_file.empty() && !options.waive;
+                     options.password_file.empty() && !options.waive && !options.cancel;
   if (plain && access_options.addresses.empty())
     KIWI_RETURN_IF_ERROR(CheckNotStuck(access_options.cluster));
   std::string password;
@@ -1202,6 +1307,7 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
     KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
   }
   KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
+  if (options.cancel) return CancelRecovery(access, options.yes);
   KIWI_ASSIGN_OR_RETURN(Resumed resumed,
                         Resume(access, options, access_options.cluster.timeout_ms));
   if (resumed.done) return {};

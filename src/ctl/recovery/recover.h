@@ -26,6 +26,7 @@ struct RecoverOptions {
   std::string password_file;
   uint64_t generation = 0;
   bool waive = false;
+  bool cancel = false;
   bool yes = false;
   std::string plan;
   backup::Keys keys;

@@ -23,14 +23,6 @@ namespace {
 constexpr uint64_t kLoadBytesPerMsMin = 10'000;
 constexpr std::chrono::milliseconds kWatchPause{50};
 
-std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
-                                          std::span<const Address> addresses) {
-  std::vector<identity::JobStatus> all;
-  for (const Result<identity::JobStatus>& reply : nodes.AskEach(addresses, identity::kReadJob))
-    all.push_back(reply.ok() ? *reply : identity::JobStatus());
-  return all;
-}
-
 // Takes repeated looks at a job, and remembers when it last made progress.
 class JobWatcher {
  public:
@@ -45,7 +37,7 @@ class JobWatcher {
     std::optional<Obstacle> leftover;
     for (size_t index = 0; index < job.parts.size(); ++index) {
       const recovery::Group group = {.nodes = identity::Survey(nodes_, job.parts[index].nodes)};
-      const std::vector<identity::JobStatus> statuses = ReadJobs(nodes_, job.parts[index].nodes);
+      const std::vector<identity::JobStatus> statuses = ReadJobs(nodes_, group.nodes);
       Observe(group, statuses);
       std::optional<Obstacle> found = FindObstacle(job, index, group, statuses.front());
       if (found && (!first || (found->blocked && !first->blocked))) first = std::move(found);
@@ -121,6 +113,21 @@ class JobWatcher {
 
 }  // namespace
 
+std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
+                                          std::span<const identity::Surveyed> surveyed) {
+  std::vector<Address> addresses;
+  for (const identity::Surveyed& node : surveyed) {
+    if (node.view) addresses.push_back(node.address);
+  }
+  const auto replies = nodes.AskEach(addresses, identity::kReadJob);
+  std::vector<identity::JobStatus> all(surveyed.size());
+  for (size_t i = 0, next = 0; i < all.size(); ++i) {
+    if (!surveyed[i].view) continue;
+    if (const auto& reply = replies[next++]; reply.ok()) all[i] = *reply;
+  }
+  return all;
+}
+
 Status CommitJob(identity::Nodes& nodes, std::span<const identity::Surveyed> members,
                  identity::Job job, size_t index) {
   const Address runner = job.parts[index].nodes.front();
@@ -139,16 +146,12 @@ Status CommitJob(identity::Nodes& nodes, std::span<const identity::Surveyed> mem
 
 std::optional<identity::Job> FindJob(identity::Nodes& nodes,
                                      std::span<const identity::Surveyed> surveyed) {
-  std::vector<Address> addresses;
-  for (const identity::Surveyed& node : surveyed) {
-    if (node.view) addresses.push_back(node.address);
-  }
   const auto rank = [](const identity::Job& job) {
     return std::tuple(job.parts.front().request.time_s, job.parts.front().generation(),
                       job.revision);
   };
   std::optional<identity::Job> newest;
-  for (identity::JobStatus& status : ReadJobs(nodes, addresses)) {
+  for (identity::JobStatus& status : ReadJobs(nodes, surveyed)) {
     if (status.job && (!newest || rank(*status.job) > rank(*newest)))
       newest = std::move(status.job);
   }
@@ -181,7 +184,7 @@ Status WatchJob(identity::Nodes& nodes, const identity::Job& job, const WatchOpt
     } else if (watcher.stalled()) {
       return {StatusCode::kUnknownOutcome,
               fmt::format("{} has begun, but makes no progress: {}; the nodes finish it once they "
-                          "can, and the same command watches it again",
+                          "can; the same command watches it again, and recover --cancel ends it",
                           job.title, obstacle->text)};
     }
     runtime::Pause(kWatchPause);

@@ -7,12 +7,16 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "raft/identity/job.h"
 
 namespace kiwi::ctl {
 
+// Returns the status of each node, in the same order. It is empty if the node does not answer.
+std::vector<identity::JobStatus> ReadJobs(identity::Nodes& nodes,
+                                          std::span<const identity::Surveyed> surveyed);
 // Returns the newest job that one of `surveyed` holds. Its addresses are those at which the nodes
 // were surveyed.
 std::optional<identity::Job> FindJob(identity::Nodes& nodes,

@@ -276,10 +276,11 @@ Result<JoinToken> Admit(const raft::Membership& membership, raft::NodeId leader,
                         Entropy entropy) {
   const std::string at = AddressOf(node.self).ToString();
   // Admitting a node discards the data on its disk. Without an operator's consent, that is safe
-  // only if the disk is uninitialized, was removed from the shard in the current generation, or
-  // holds a cache of an earlier generation.
+  // only if the disk is uninitialized, was removed from the shard in the current generation,
+  // holds a cache of an earlier generation, or has only missed an automatic recovery.
   const bool same_generation = node.membership.generation == membership.generation;
-  if (!node.uninitialized() && !(same_generation ? node.removed : node.peers.cache))
+  const bool missed = known != nullptr && MissedAutomaticRecovery(node, membership.generation);
+  if (!node.uninitialized() && !(same_generation ? node.removed : node.peers.cache || missed))
     return Refused(at + " is already initialized");
   if (known != nullptr) {
     if (!running && known->id != leader)
@@ -357,6 +358,15 @@ const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {
 bool IsFencedBy(const NodeView& self, const raft::Membership& successor) {
   return SameShard(self.membership, successor) &&
          successor.generation > NewestKnown(self).generation;
+}
+
+bool MissedAutomaticRecovery(const NodeView& node, uint64_t generation) {
+  // An automatic recovery keeps the timestamp of the generation that it ends.
+  constexpr int kTimestampShift = kGenerationRandomBits + kGenerationCounterBits;
+  const raft::Membership& own = node.membership;
+  return generation > own.generation &&
+         generation >> kTimestampShift == own.generation >> kTimestampShift && !node.removed &&
+         std::ranges::binary_search(own.learners, node.self.id);
 }
 
 bool IsCaller(const NodeView& self, const NodeView& other) {

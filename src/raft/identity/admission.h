@@ -87,6 +87,10 @@ const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other);
 // Returns true if `successor` belongs to this node's shard, and has a newer generation than any
 // that the node knows.
 bool IsFencedBy(const NodeView& self, const raft::Membership& successor);
+// Returns true if the node is a learner whose generation only automatic recoveries separate from
+// `generation`. It may then rejoin without an operator: all voters took part in those recoveries,
+// so they have lost only the writes that raft.fsync allows them to lose.
+bool MissedAutomaticRecovery(const NodeView& node, uint64_t generation);
 // Returns true if this node should remember `other`, the sender of a Hello, in self.caller. That is
 // the case if this node is orphaned() and `other` is not.
 bool IsCaller(const NodeView& self, const NodeView& other);

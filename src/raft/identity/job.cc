@@ -1,6 +1,7 @@
 #include "raft/identity/job.h"
 
 #include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include "base/check.h"
@@ -87,14 +88,18 @@ Status PassRecordOn(Nodes& nodes, std::span<const Surveyed> surveyed, const Join
 }
 
 // Returns true if the nodes belong to one generation, and each of its voters answers at its stored
-// address with its own disk, which has lost at most unsynced writes.
+// address with its own disk, which has lost at most unsynced writes. A disk may still await its
+// data, because the power can fail again during a recovery.
 bool VotersAreIntact(std::span<const Surveyed> nodes) {
+  const auto rank = [](const raft::Membership& m) {
+    return std::tuple(!m.voters.empty(), m.index);
+  };
   const raft::Membership* group = nullptr;
   for (const Surveyed& node : nodes) {
     if (!node.view || node.view->uninitialized()) continue;
     const raft::Membership& known = node.view->membership;
     if (group != nullptr && group->generation != known.generation) return false;
-    if (group == nullptr || known.index > group->index) group = &known;
+    if (group == nullptr || rank(known) > rank(*group)) group = &known;
   }
   if (group == nullptr || group->voters.empty()) return false;
   const auto is_intact = [&](raft::NodeId id) {
@@ -102,7 +107,7 @@ bool VotersAreIntact(std::span<const Surveyed> nodes) {
     return member != nullptr && std::ranges::any_of(nodes, [member](const Surveyed& node) {
              return node.view && AddressOf(node.view->self) == AddressOf(*member) &&
                     node.view->self.disk_id == member->disk_id && !node.view->removed &&
-                    node.view->disk == Disk::kIntact &&
+                    (node.view->disk == Disk::kIntact || node.view->disk == Disk::kEmpty) &&
                     (!node.view->maybe_short || node.view->lost_unsynced);
            });
   };
@@ -113,8 +118,9 @@ bool VotersAreIntact(std::span<const Surveyed> nodes) {
 // Checks the final plan of an automatic job. RecoveryPlan::lost_with cannot show later damage,
 // because it already lists every node that has crashed.
 Status CheckOnlyUnsyncedLost(const RecoveryPlan& plan) {
-  if (VotersAreIntact(plan.initial_members) &&
-      plan.initial_members.front().view->membership.generation == plan.ended)
+  const NodeView& donor = *plan.initial_members.front().view;
+  if (VotersAreIntact(plan.initial_members) && donor.disk == Disk::kIntact &&
+      donor.membership.generation == plan.ended)
     return {};
   return {StatusCode::kFailedPrecondition, "a voter may have lost more than unsynced writes"};
 }
@@ -222,8 +228,10 @@ bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
   for (const Surveyed& node : nodes) {
     if (!node.view || node.view->uninitialized()) continue;
     const NodeView& view = *node.view;
-    if (view.leader != raft::kNoNode || view.fenced_by != 0 || view.diverged || view.distrusted)
-      return false;
+    // A learner never forgets its last leader.
+    const bool led = view.leader != raft::kNoNode &&
+                     !std::ranges::binary_search(view.membership.learners, view.self.id);
+    if (led || view.fenced_by != 0 || view.diverged || view.distrusted) return false;
     // The node has heard of a newer membership, whose voters may be unknown to all that answer.
     const auto knows_more = [&view](const Surveyed& other) {
       return other.view && other.view->membership.index > view.membership.index;
@@ -235,7 +243,8 @@ bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
 }
 
 bool PlansAutomatically(const NodeView& self) {
-  return !self.membership.voters.empty() && self.membership.voters.front() == self.self.id;
+  const std::vector<raft::NodeId>& voters = self.membership.voters;
+  return voters.empty() ? self.disk == Disk::kEmpty : voters.front() == self.self.id;
 }
 
 }  // namespace kiwi::identity

@@ -76,6 +76,8 @@ struct JobStatus {
   int64_t applied_unix_ms = 0;  // The time of the last write that the node has applied, or 0.
   std::string archive =
       {};  // The location of the archive of the node's generation, if it knows one.
+  // The members that the node hears from, with the addresses that they announce now.
+  std::vector<raft::Member> heard = {};
 
   // Ignores the revision, which only the runner of the revised part receives.
   bool Holds(const Job& other) const {
@@ -83,13 +85,16 @@ struct JobStatus {
   }
   static auto Fields(auto& s) {
     return std::tie(s.job, s.activity, s.blocked, s.data_bytes, s.received_bytes, s.expected_bytes,
-                    s.applied_unix_ms, s.archive);
+                    s.applied_unix_ms, s.archive, s.heard);
   }
 };
 
 // Makes a node store the job, and take its part in it. The node replies once the job is durable.
 inline constexpr rpc::Method<Job> kStoreJob{"identity.store-job", 30s};
 inline constexpr rpc::Method<rpc::Nothing, JobStatus> kReadJob{"identity.read-job", 30s};
+// Makes a node drop the job whose first part has this generation, once its current step has ended.
+// Lifts no fence. Returns true if the node had already made the bootstrap record of its part.
+inline constexpr rpc::Method<uint64_t, bool> kCancelJob{"identity.cancel-job", 1h};
 
 // Returns the part that carries out `plan`, with the addresses at which its nodes were surveyed.
 JobPart MakePart(const RecoveryRequest& request, const RecoveryPlan& plan);
@@ -127,12 +132,13 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
 // raft.fsync allowed to be unsynced. That setting is the consent to a recovery. `nodes` is the
 // result of SurveyGroup.
 //
-// Every voter must answer at its stored address with its own, intact disk. No node of the old
+// Every voter must answer at its stored address with its own, undamaged disk. No node of the old
 // generation can then serve on, and copies of the disks that run elsewhere cannot fence the
 // original.
 bool MayRecoverAutomatically(std::span<const Surveyed> nodes);
 // Returns true if this node plans the automatic recovery of its shard: it is the voter with the
-// lowest id.
+// lowest id. Also returns true for a member that still awaits its data and so knows no roles; it
+// must look them up in its survey.
 bool PlansAutomatically(const NodeView& self);
 
 }  // namespace kiwi::identity

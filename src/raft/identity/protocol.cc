@@ -14,7 +14,8 @@ std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses, c
     surveyed[i].address = addresses[i];
     if (replies[i].ok()) surveyed[i].view = *std::move(replies[i]);
     surveyed[i].error = replies[i].status().message();
-    surveyed[i].refused = replies[i].status().code() == StatusCode::kConfig;
+    const StatusCode code = replies[i].status().code();
+    surveyed[i].refused = code == StatusCode::kConfig || code == StatusCode::kSerialization;
   }
   return surveyed;
 }

@@ -271,6 +271,9 @@ void CallHub::OnLinkDown(Link& link, LinkError error, const Status& reason) {
     --accepted_count_;
     return;
   }
+  // No option mends another protocol version, so it keeps its own code.
+  if (error == LinkError::kHandshake && reason.code() == StatusCode::kSerialization)
+    return Fail(*linked_.at(&link), reason);
   const StatusCode code =
       error == LinkError::kHandshake ? StatusCode::kConfig : StatusCode::kNetwork;
   Fail(*linked_.at(&link), Status(code, std::string(reason.message())));

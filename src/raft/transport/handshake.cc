@@ -123,8 +123,8 @@ Result<std::string_view> Handshake::ReadProven(const Frame& frame) {
 // reason text.
 Status Handshake::ReadRefusal(const Frame& frame) const {
   if (frame.kind == static_cast<uint8_t>(Refusal::kVersion)) {
-    return Refused("the peer speaks another version of the protocol than " +
-                   std::to_string(kProtocolVersion) + kVersionAdvice);
+    return {StatusCode::kSerialization, "the peer speaks another version of the protocol than " +
+                                            std::to_string(kProtocolVersion) + kVersionAdvice};
   }
   const std::string whom = wanted_ == kNoNode ? "" : ", or is not node " + std::to_string(wanted_);
   return Refused("the peer has another raft.secret" + whom);

@@ -412,7 +412,8 @@ Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
 // --- Closing ---
 
 void Link::CloseFor(const Status& reason) {
-  const bool handshake = reason.code() == StatusCode::kInvalidArgument;
+  const bool handshake = reason.code() == StatusCode::kInvalidArgument ||
+                         (!established_ && reason.code() == StatusCode::kSerialization);
   Close(handshake ? LinkError::kHandshake : LinkError::kCorrupt, reason);
 }
 

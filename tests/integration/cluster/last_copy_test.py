@@ -63,7 +63,7 @@ def test_a_survivor_at_the_address_of_another_member_keeps_its_id(cluster):
     survivor.args["raft.port"] = lost.raft_port
     survivor.start(wait=False)
     wait_until("it answers", survivor.status)
-    recover([survivor])
+    recover([survivor], "--from-node", str(survivor.id))
     assert (survivor.status()["node_id"], survivor.command("GET", "key")) == (survivor.id, b"precious")
 
 

@@ -8,7 +8,10 @@ import subprocess
 import pytest
 
 from testing.cluster import STEADY, wait_condition, wait_equal
+from testing.crc32c import crc32c
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.ports import free_port
+from testing.relay import Relay
 from testing.resp import encode, error_of, ok
 from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
@@ -250,3 +253,41 @@ def test_uninitialized_nodes_lead_no_recovery_to_a_cluster_that_only_calls_them(
     wait_until("it is called", lambda: "calls this node" in str(gone.ask("DBSIZE")))
     assert "name one of its nodes" in refusal(try_recover([gone], "--empty", "--yes"))
     assert leader.command("DBSIZE") == 1
+
+
+def test_a_plan_is_refused_while_absent_members_may_have_moved(cluster):
+    stale, fresh, lost = cluster.servers
+    stale.stop()
+    wait_until("the others take a write", lambda: fresh.ask("SET", "late", "kept") == "OK")
+    for node in (lost, fresh):
+        node.kill()
+    for node in (stale, fresh):
+        node.args["raft.port"] = free_port()
+        wait_until("it answers", node.start(wait=False).status)
+    assert "may have moved too" in refusal(try_recover([stale], "--yes"))
+    assert "know of no archive" in recover([stale, fresh], "--from-node", fresh.id)
+    wait_until("the write has survived", lambda: stale.ask("GET", "late") == b"kept")
+
+
+@pytest.mark.slow
+def test_a_plan_is_refused_while_a_node_hears_from_an_absent_member(start_cluster):
+    nodes = start_cluster(size=5).servers
+    for node in nodes[:0:-1]:
+        node.kill()
+    nodes[1].args["raft.port"] = free_port()
+    nodes[1].start(wait=False)
+    named = f":{nodes[1].raft_port} is running"
+    wait_until("the refusal names its address", lambda: named in refusal(try_recover(nodes[:1])))
+
+
+def test_another_protocol_version_is_not_blamed_on_the_secret(start_node):
+    class OtherVersion(Relay):
+        def rewrite(self, data):
+            if data[16:24] != b"KIWIPEER":
+                return data
+            hello = b"KIWIPEER\x01" + data[25:]
+            return data[:12] + crc32c(0, data[:12] + hello).to_bytes(4, "little") + hello
+    relay = OtherVersion(start_node({"raft.port": free_port(), "raft.bootstrap": "yes"}).raft_port)
+    message = refusal(ctl("recover", f"127.0.0.1:{relay.port}"))
+    relay.close()
+    assert "another version" in message and "secret" not in message

@@ -112,6 +112,23 @@ def test_an_older_copy_of_a_running_machine_does_not_recover_by_itself(tmp_path)
     wait_until("the cluster serves its own data", lambda: second.ask("GET", "key") == b"new")
 
 
+@pytest.mark.slow
+def test_copies_from_a_growing_cluster_do_not_recover_without_its_learner():
+    cluster = Cluster(LAX, size=0)
+    first = create([cluster.new_node(1).start(wait=False)])
+    voters = [first, join(cluster.new_node(2), first)]
+    wait_until("both vote", lambda: voters[1].status().get("part") == "voter")
+    succeeded(ctl("add", 3, f"127.0.0.1:{free_port()}", node=first))
+    for node in voters:
+        node.kill()
+    for node in voters:
+        node.args["fault.boot-id"] = "after"
+        node.start(wait=False)
+    wait_condition(first, "no-quorum")
+    time.sleep(5)  # Twice as long as a node waits before it recovers.
+    assert first.status()["generation"] == 1
+
+
 def test_a_sole_voter_keeps_its_generation_after_a_power_cut():
     """A new generation would fence the real cluster, if this disk were a copy that is cut off from it."""
     node = create([Cluster(LAX, size=0).new_node(1).start(wait=False)])

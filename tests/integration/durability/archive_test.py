@@ -346,12 +346,15 @@ def test_a_recovery_compares_the_survivor_with_the_archive(start_cluster, archiv
     wait_until("it knows the archive again",
                lambda: survivor.ask("RAFT.STATUS") and survivor.status()["archived_index"])
 
-    def plan():
-        result = try_recover([survivor])
+    def plan(*flags):
+        result = try_recover([survivor], *flags)
         return result.stdout + result.stderr
     assert re.search(f"the archive holds newer writes, .* add --from {archive}", plan())
     archive.rename(archive.with_name("elsewhere"))
     assert "cannot be read from here, may hold newer writes" in plan()
+    archive.mkdir()
+    os.mkfifo(archive / "manifest")  # Opening it blocks, as on a dead network mount.
+    assert "cannot be read from here" in plan("--timeout", 3)
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from testing.cluster import wait_condition
+from testing.cluster import join, wait_condition
 from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import lose_log_summary
 from testing.resp import encode, ok
@@ -142,7 +142,7 @@ def test_an_automatic_recovery_yields_to_one_that_an_operator_has_made_elsewhere
 
 
 @pytest.mark.slow
-def test_a_power_cut_during_the_copying_ends_the_job(start_cluster):
+def test_the_nodes_recover_from_a_second_power_cut_during_the_copying(start_cluster):
     cluster = start_cluster({**LAX, "raft.snapshot-bytes-per-second": "64kb"})
     nodes = cluster.servers
     ok(cluster.leader().command("SET", "ballast", os.urandom(2_000_000)))
@@ -157,10 +157,22 @@ def test_a_power_cut_during_the_copying_ends_the_job(start_cluster):
         del node.args["raft.snapshot-bytes-per-second"]
         crash_machine(node, "three")
     for node in nodes:
-        wait_until("the node drops the job", lambda n=node: not (n.folder / "recovery-job").exists())
-        wait_until("it advises a recovery", lambda n=node: TOLD in n.status().get("write_fault", ""))
-    recover(nodes)
+        wait_condition(node, "recovered-after-power-cut")
     assert cluster.wait_serving().ask("GET", "kept") == b"yes"
+
+
+@pytest.mark.slow
+def test_learners_neither_prevent_nor_miss_an_automatic_recovery(start_cluster):
+    cluster = start_cluster({**LAX, "raft.replication-factor": 3})
+    running, late = (join(cluster.new_node(), cluster.leader()) for _ in range(2))
+    wait_until("both have the data", lambda: part(running) == part(late) == "learner")
+    late.stop()
+    sync_a_key_and_cut_the_power(cluster)
+    for node in cluster.servers:
+        crash_machine(node, "two")
+    wait_condition(running, "recovered-after-power-cut")
+    late.start(wait=False)
+    wait_until("the late learner serves", lambda: late.ask("GET", "kept") == b"yes")
 
 
 @pytest.mark.slow

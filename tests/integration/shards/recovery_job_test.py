@@ -124,6 +124,38 @@ def test_an_unfinished_restore_names_its_obstacle_and_admits_no_plain_recovery(s
     assert values(shards, keys) == {b"saved"}
 
 
+def test_a_restore_that_waits_is_cancelled(start_shards, folder):
+    shards = start_shards(2, 1)
+    keys = save_and_spoil(shards, folder)
+    first, second = shards.servers
+    (second.folder / "recovery-job").mkdir()  # The node cannot store the job.
+    with restoring(shards, folder):
+        wait_condition(first, "recovering")
+    assert "--yes" in refusal(try_recover([first], "--cancel"))
+    assert recover([first], "--cancel").count("is unchanged") == 2
+    (second.folder / "recovery-job").rmdir()
+    assert "no node that answers has a recovery" in recover([first], "--cancel")
+    wait_until("both shards serve their present keys", lambda: values(shards, keys) == {b"spoiled"})
+
+
+@pytest.mark.slow
+def test_a_cancelled_restore_leaves_a_fenced_shard_its_keys(start_shards, folder):
+    shards = slow_first_shard(start_shards)
+    keys = save_and_spoil(shards, folder)
+    second = shards.leader(1)
+    with restoring(shards, folder):
+        wait_until("the second shard is fenced", lambda: second.status().get("state") == "fenced", pause=0.005)
+        for node in shards.clusters[0].servers:
+            node.kill()
+    result = try_recover([second], "--cancel", "--yes")
+    assert result.returncode == 2 and "shard 2 keeps its data, but is fenced" in result.stdout
+    assert not holds_job(second)
+    try_recover([second], "--timeout", 5, "--yes", "--shard", 2, "--lost", 1)
+    wait_until("it has begun a generation", lambda: second.status().get("generation") == 3)
+    recover([second], "--waive", "--shard", 2)
+    wait_until("it serves its present key", lambda: second.ask("GET", keys[1]) == b"spoiled")
+
+
 @pytest.mark.slow
 def test_a_repeated_restore_waits_for_a_node_that_restarts(start_shards, folder):
     shards = slow_first_shard(start_shards)
