@@ -147,6 +147,7 @@ bench.cluster = deps/install.sh bench-extra && $(BUILD_BENCH) cluster_load && \
 bench.replication = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/replication.py
 bench.listeners = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/listeners.py
 bench.cache = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/cache.py $(if $(TRACES),--traces $(TRACES))
+bench.standby = $(BENCH)/standby.py
 bench.shards = deps/peers.sh && $(BENCH)/shards.py
 bench.traces = deps/peers.sh && $(BENCH)/traces.py $(TRACES)
 bench.memory = deps/peers.sh && $(BENCH)/memory.py
@@ -154,6 +155,6 @@ bench.restart = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/restar
 bench.runtime = deps/install.sh bench-extra && \
   $(BUILD_BENCH) kiwi-server-plain-queue runtime_load priority_channel_bench && $(BENCH)/runtime.py --build build
 
-bench: $(if $(filter-out peers listeners restart,$(NAME)),,npm)
-bench: test-deps programs ## compare with Valkey, Redis and Kvrocks (ARGS=--help; NAME=cluster, replication, listeners, cache, shards, traces, memory, restart or runtime)
+bench: $(if $(filter-out peers listeners restart standby,$(NAME)),,npm)
+bench: test-deps programs ## compare with Valkey, Redis and Kvrocks (ARGS=--help; NAME=cluster, replication, listeners, cache, shards, standby, traces, memory, restart or runtime)
 	@$(call named,peers) $(ARGS)

@@ -47,8 +47,8 @@ constexpr OptionSpec kUnimplemented[] = {
         "A cluster has several databases only with cluster-enabled no; see databases."),
     Int("compat.cluster-port", {}, "0", 0, 65535, 0, "Use raft.port."),
     Bool("compat.cluster-replica-no-failover", {}, "no", kMutable,
-         "Any voter may lead. Use FAILOVER to move the leadership, and raft.replication-factor to "
-         "keep further nodes learners.",
+         "Any voter may lead. Use FAILOVER to move the leadership, and raft.standby to keep a node "
+         "a learner.",
          "cluster-slave-no-failover"),
     Bool("compat.crash-log-enabled", {}, "yes", kMutable, "Failed checks are always printed."),
     Bool("compat.gopher-enabled", {}, "no", kMutable, "Kiwi does not speak Gopher."),
@@ -73,8 +73,8 @@ constexpr OptionSpec kUnimplemented[] = {
     Bool("compat.replica-ignore-disk-write-errors", {}, "no", kMutable,
          "A follower never acknowledges a write that it could not log."),
     Int("compat.replica-priority", {}, "100", 0, kUnbounded, kMutable,
-        "Any voter may lead. Use FAILOVER to move the leadership, and raft.replication-factor to "
-        "keep further nodes learners.",
+        "Any voter may lead. Use FAILOVER to move the leadership, and raft.standby to keep a node "
+        "a learner.",
         "slave-priority"),
     Bool("compat.replica-read-only", {}, "yes", kMutable,
          "All nodes have the same data. Any node forwards writes to the leader, unless it has "

@@ -202,6 +202,20 @@ std::string DescribeBackups(const std::string& label, const Value& status) {
                                 : "verified " + when("archive_verified_unix_ms"));
 }
 
+// Returns a line with the lag of each standby, after `label`. Only a leader that the standby has
+// answered knows it.
+std::string DescribeStandbys(const std::string& label, const Value& status) {
+  std::string text;
+  for (const Value& member : status["members"].items) {
+    if (member["standby"].text != "yes" || member["role"].text != "learner") continue;
+    const double lag_s = static_cast<double>(member["lag_ms"].number()) / 1000;
+    text += fmt::format("{}standby: node {} {}\n", label, member["id"].text,
+                        member["match"].number() <= 0 ? "has an unknown lag"
+                                                      : fmt::format("lags by {:.1f} s", lag_s));
+  }
+  return text;
+}
+
 std::string DescribeGroup(const GroupStatus& group) {
   const Value& status = group.status;
   const std::string leader = status["leader_id"].text;
@@ -220,7 +234,7 @@ std::string DescribeGroup(const GroupStatus& group) {
   }
   text += Table(rows);
   for (const Value& snapshot : status["snapshots"].items) text += DescribeSnapshot(snapshot) + "\n";
-  return text + DescribeBackups("", status);
+  return text + DescribeStandbys("", status) + DescribeBackups("", status);
 }
 
 }  // namespace
@@ -422,6 +436,7 @@ std::string Overview::Activities() const {
     }
     for (const Value& snapshot : reports_[i].group.status["snapshots"].items)
       text += fmt::format("{}: {}\n", label, DescribeSnapshot(snapshot));
+    text += DescribeStandbys(label + ": ", reports_[i].group.status);
     text += DescribeBackups(label + ": ", reports_[i].group.status);
   }
   if (!health_error_.empty()) text += "no health scores: " + health_error_ + "\n";

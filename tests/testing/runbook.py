@@ -40,11 +40,11 @@ class Page:
 
 
 class Machines:
-    def __init__(self, root, conf):
+    def __init__(self, root, conf, count=4):
         self.root = root
         (self.root / "backup").mkdir()
         self.ports, self.servers, self.environment = collections.defaultdict(free_port), {}, {}
-        for machine in range(1, 5):
+        for machine in range(1, count + 1):
             etc = self.root / str(machine) / "etc" / "kiwi"
             etc.mkdir(parents=True)
             own = re.sub(r"^(node-id =|bind = 10\.0\.0\.)( ?)1", rf"\g<1>\g<2>{machine}", conf, flags=re.M)
@@ -101,7 +101,7 @@ class Machines:
             paths_of_command = words[-1:] if words[0] == "sed" else words  # A script of sed may begin with a slash too.
             assert all(str(self.root) in path for path in paths_of_command if path.startswith("/")), words
         if words[0] == "kiwi-ctl":
-            words = ctl_command(*words[1:], node=self.servers[machine])
+            words = ctl_command(*words[1:], node=None if "--node" in words else self.servers[machine])
         elif words[0] == "redis-cli":
             words = [paths.reference("redis-cli"), "-p", str(self.servers[machine].port), *words[1:]]
         done = subprocess.run(words, capture_output=True, text=True, timeout=SECONDS, check=False)

@@ -354,6 +354,9 @@ config::Rows MemberRows(MemberOptions& o) {
       Int("raft.replication-factor", &o.voters_max, "0", 0, 1000, 0,
           "Number of nodes that vote; 0: all. Every node has all data. Nodes beyond this number "
           "stay learners, and replace voters that are removed."),
+      Bool("raft.standby", &o.standby, "no", 0,
+           "yes: this node stays a learner even if voters are missing, as suits a distant region. "
+           "A voter gives up its vote once other nodes have taken its place."),
       Text("raft.announce-host", &o.announce_host, "", 0,
            "Host at which other nodes reach this node; empty: raft.bind, or the name by which "
            "the cluster knows it. It is also announced to clients, unless a cluster-announce "
@@ -472,7 +475,8 @@ raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port) {
                                                 announce.ip, announce.hostname, host}),
           .client_port = FirstSet({announce.client_port, announce.port, port}),
           .feature_level = std::min(FirstSet({o.feature_level_max, supported}), supported),
-          .client_tls_port = FirstSet({announce.client_tls_port, announce.tls_port, tls_port})};
+          .client_tls_port = FirstSet({announce.client_tls_port, announce.tls_port, tls_port}),
+          .standby = o.standby};
 }
 
 identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {

@@ -31,6 +31,7 @@ struct MemberOptions {
   std::string size_file;
   uint64_t feature_level_max = 0;
   size_t voters_max = 0;
+  bool standby = false;
   std::string announce_host;
   int announce_port = 0;
   bool cluster_enabled = false;

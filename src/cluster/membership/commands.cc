@@ -52,7 +52,8 @@ Entries EntriesOf(const MemberReport& member) {
           {"connected", YesOrNo(member.connected)},
           {"applied", health ? static_cast<int64_t>(health->applied) : -1},
           {"ready", health ? YesOrNo(health->ready) : ""},
-          {"conditions", health ? health->conditions : ""}};
+          {"conditions", health ? health->conditions : ""},
+          {"standby", YesOrNo(member.standby)}};
 }
 
 Entries EntriesOf(const health::Condition& condition) {

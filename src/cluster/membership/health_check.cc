@@ -108,6 +108,9 @@ constexpr health::Kind kMemberBehind = {
     "stop no other member until kiwi-ctl status --wait returns"};
 constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, kNoEffect,
                                         "start another node, and run kiwi-ctl add"};
+constexpr health::Kind kStandbyVotes = {
+    "standby-votes", Severity::kWarning, kNoEffect,
+    "restart this node with raft.standby no, or add nodes that can take over its vote"};
 
 std::string Sentences(const std::vector<std::string>& parts) {
   return fmt::format("{}", fmt::join(parts, "; "));
@@ -447,9 +450,13 @@ void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
       behind.push_back(fmt::format("{} lags by {} s", Named(other.id), lag_ms / 1000));
     }
   }
-  list_.Check(kNotVoting,
-              If(member && (status.log_maybe_truncated || !HasFinalRole(status, voters_max)),
-                 "this node does not count toward the quorum yet"));
+  const bool standby = cluster != nullptr && cluster->self().standby;
+  list_.Check(kStandbyVotes, If(member && standby &&
+                                    std::ranges::binary_search(status.membership.voters, status.id),
+                                "this node votes although it has raft.standby yes"));
+  const bool awaits_vote = !standby && !HasFinalRole(status, voters_max);
+  list_.Check(kNotVoting, If(member && (status.log_maybe_truncated || awaits_vote),
+                             "this node does not count toward the quorum yet"));
   list_.Check(kMemberDown, Sentences(down));
   list_.Check(kMemberBehind, Sentences(behind));
   list_.Check(kTooFewVoters, If(member && voters < voters_max,

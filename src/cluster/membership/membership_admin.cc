@@ -74,6 +74,7 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
                         .client = {known.client_host, known.ClientPort(tls)},
                         .health = health_->HealthOf(known.id)};
     if (known.id == status.leader) report->leader_client = member.client;
+    member.standby = known.standby;
     const bool voter = raft::Contains(status.membership.voters, known.id);
     member.role = known.id == status.leader ? "leader" : voter ? "voter" : "learner";
     for (const raft::PeerLinkStats& link : links) {

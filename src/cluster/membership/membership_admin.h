@@ -20,7 +20,8 @@ struct MemberReport {
   uint64_t id = 0;
   Address raft;
   Address client;
-  std::string role;        // "leader", "voter" or "learner".
+  std::string role;  // "leader", "voter" or "learner".
+  bool standby = false;
   bool connected = false;  // Always true for this node itself.
   // The time since the member's last message: 0 for this node, and -1 if unknown.
   int64_t last_contact_ms = -1;

@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "cluster/membership/impl.h"
+#include "keyspace/feature_level.h"
 #include "raft/core/confchange.h"
 #include "raft/core/quorum.h"
 #include "raft/identity/view.h"
@@ -32,6 +33,25 @@ constexpr int64_t kBusyWaitMs = 500;
 // If the leader steps down while its membership change is still pending, it waits this long for the
 // new leader to commit the change.
 constexpr int64_t kAfterLeadingMs = 1000;
+
+// Writes wait during a handover, so a failed one is not repeated at once.
+constexpr int64_t kStandbyHandoverPauseNs = 10'000 * kNsPerMs;
+
+bool IsStandby(const raft::Membership& membership, raft::NodeId id) {
+  const raft::Member* const member = membership.Find(id);
+  return member != nullptr && member->standby;
+}
+
+size_t CountRegularVoters(const raft::Membership& membership) {
+  return static_cast<size_t>(std::ranges::count_if(
+      membership.voters, [&membership](raft::NodeId id) { return !IsStandby(membership, id); }));
+}
+
+// Returns true if the peer is no standby, and would not delay commits.
+bool IsFitToVote(const raft::NodeStatus& status, const raft::Core::PeerProgress& peer) {
+  return !IsStandby(status.membership, peer.id) && peer.state == "replicate" &&
+         peer.recently_active && peer.match + kPromoteLag >= status.last_index;
+}
 
 raft::ConfChange OneStep(raft::ConfChangeType type, raft::NodeId id) {
   raft::ConfChange change;
@@ -109,6 +129,7 @@ void MembershipManager::Maintain(const raft::NodeStatus& status) {
   UpdateRecords(status.membership);
   RemoveSurplus(status);
   PromoteCaughtUp(status);
+  DemoteStandby(status);
 }
 
 // Proposes an update for one member whose reported record differs from the one in the membership.
@@ -143,11 +164,39 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
 void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
   if (!status.membership.voters_outgoing.empty() || HasEnoughVoters(status)) return;
   for (const auto& peer : status.peers) {
-    if (!peer.learner || peer.state != "replicate" || !peer.recently_active) continue;
-    if (peer.match + kPromoteLag < status.last_index) continue;
+    if (!peer.learner || !IsFitToVote(status, peer)) continue;
     const auto proposed =
         node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kAddVoter, peer.id));
     if (proposed.ok()) KIWI_LOG(kInfo, "learner caught up, promoting node={}", peer.id);
+    return;  // Raft allows one change at a time.
+  }
+}
+
+// Takes the vote from one standby, provided that a full set of voters stays in reach. A standby
+// votes if it was a voter before it got the option, or if a recovery has needed it.
+void MembershipManager::DemoteStandby(const raft::NodeStatus& status) {
+  const raft::Membership& membership = status.membership;
+  const raft::NodeId self = options_.self.id;
+  if (membership.FeatureLevel() < keyspace::kLevelOfVersion12) return;
+  if (options_.self.standby) {
+    if (2 * CountRegularVoters(membership) < membership.voters.size()) return;
+    const auto successor = std::ranges::find_if(status.peers, [&](const auto& peer) {
+      return peer.id != self && !peer.learner && IsFitToVote(status, peer);
+    });
+    const int64_t now_ns = node_->runtime().NowNs();
+    if (successor == status.peers.end() || now_ns < next_handover_ns_) return;
+    next_handover_ns_ = now_ns + kStandbyHandoverPauseNs;
+    (void)node_->handover().Transfer(successor->id);
+    return;
+  }
+  const size_t wanted = options_.voters_max != 0 ? options_.voters_max : 3;
+  for (const raft::NodeId id : membership.voters) {
+    if (id == self || !IsStandby(membership, id)) continue;
+    const size_t reachable = ReachableVoters(status, id);
+    if (reachable < wanted || !CheckMajority(reachable, membership.voters.size() - 1).ok())
+      continue;
+    if (node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kAddLearner, id)).ok())
+      KIWI_LOG(kInfo, "demoting a standby to a learner node={}", id);
     return;  // Raft allows one change at a time.
   }
 }
@@ -192,6 +241,8 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   if (status.membership.Find(id) == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   const auto& voters = status.membership.voters;
   if (raft::Contains(voters, id)) return {};
+  if (IsStandby(status.membership, id))
+    return Invalid(Named(id) + " is a standby; restart it with raft.standby no");
   if (!force && HasEnoughVoters(status)) {
     return Invalid(std::to_string(voters.size()) +
                    " nodes vote, which is the limit (raft.replication-factor); " + Named(id) +
@@ -285,7 +336,7 @@ Status MembershipManager::NotLeader() const {
 // --- Helpers ---
 
 bool MembershipManager::HasEnoughVoters(const raft::NodeStatus& status) const {
-  return options_.voters_max != 0 && status.membership.voters.size() >= options_.voters_max;
+  return options_.voters_max != 0 && CountRegularVoters(status.membership) >= options_.voters_max;
 }
 
 bool MembershipManager::IsReachable(const raft::NodeStatus& status, raft::NodeId id) const {

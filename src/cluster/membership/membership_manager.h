@@ -41,8 +41,8 @@ class MembershipManager {
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
   // Makes the automatic membership changes: stores the records that members have reported, promotes
-  // learners that have caught up, and removes stopped members that are surplus according to
-  // raft.size-file. Call this a few times per second on the leader. Never blocks.
+  // learners that have caught up, demotes standbys, and removes stopped members that are surplus
+  // according to raft.size-file. Call this a few times per second on the leader. Never blocks.
   void Maintain(const raft::NodeStatus& status);
 
   // The following methods wait until this node has applied the change. They return kNotLeader on a
@@ -62,7 +62,7 @@ class MembershipManager {
   Status PrepareToLose(raft::NodeId id, bool force);
   // Promotes a learner to voter, provided that a majority of the voters would be reachable
   // afterwards. Without `force`, the learner must also have caught up, and the cluster must need
-  // another voter.
+  // another voter. A standby is always refused.
   Status PromoteNode(raft::NodeId id, bool force);
   // Removes a member, if PrepareToLose allows it.
   Status RemoveNode(raft::NodeId id, bool force);
@@ -79,6 +79,7 @@ class MembershipManager {
  private:
   void UpdateRecords(const raft::Membership& membership);
   void PromoteCaughtUp(const raft::NodeStatus& status);
+  void DemoteStandby(const raft::NodeStatus& status);
   void RemoveSurplus(const raft::NodeStatus& status);
   std::optional<raft::Member> NextUpdate(const raft::Membership& membership) const;
   bool HasEnoughVoters(const raft::NodeStatus& status) const;
@@ -95,6 +96,7 @@ class MembershipManager {
   AddressBook* const addresses_;
   const NodeSet* const set_;
   const std::atomic<bool>& stopping_;
+  std::atomic<int64_t> next_handover_ns_{0};  // When a standby may try again to give up the lead.
 };
 
 }  // namespace kiwi::membership

@@ -211,7 +211,8 @@ Result<Value> AwaitReplacement(ClusterClient* cluster, const std::string& id, in
     watch.Observe(status, *member);
     const int64_t now_ns = SystemClock().MonotonicNs();
     const bool is_spare =
-        CountVoters(status) >= std::max(voters_before, status["replication_factor"].number()) &&
+        ((*member)["standby"].text == "yes" ||
+         CountVoters(status) >= std::max(voters_before, status["replication_factor"].number())) &&
         (*member)["connected"].text == "yes" && (*member)["state"].text == "replicate";
     if (!is_spare) unsettled_ns = now_ns;
     if (!Votes(*member) && now_ns - unsettled_ns < kStaysLearnerNs) {

@@ -63,6 +63,7 @@ struct Member {
   uint64_t disk_id = 0;
   uint64_t feature_level = 0;  // highest level that its build supports; 0: not known yet
   int client_tls_port = 0;     // for clients that use TLS; 0: none
+  bool standby = false;  // the node asks to stay a learner (raft.standby); the core ignores this
 
   // Returns the port for redirecting a client, or 0 if there is none. A TLS client is never sent to
   // a plain port.
@@ -70,7 +71,7 @@ struct Member {
   bool Valid() const;
   static auto Fields(auto& m) {
     return std::tie(m.id, m.raft_host, m.raft_port, m.client_host, m.client_port, m.disk_id,
-                    m.feature_level, m.client_tls_port);
+                    m.feature_level, m.client_tls_port, m.standby);
   }
   bool operator==(const Member&) const = default;
 };

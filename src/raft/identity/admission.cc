@@ -89,7 +89,12 @@ Status CheckCloneLevel(std::span<const NodeView* const> nodes) {
 
 void AssignRoles(uint64_t voters_max, JoinToken* record) {
   raft::Membership& membership = record->membership;
+  const auto is_standby = [&membership](const Reservation& reservation) {
+    return membership.Find(reservation.node)->standby;
+  };
+  const bool only_standbys = std::ranges::all_of(record->reservations, is_standby);
   for (const Reservation& reservation : record->reservations) {
+    if (is_standby(reservation) && !only_standbys && reservation.node != record->donor) continue;
     if (voters_max == 0 || membership.voters.size() < voters_max)
       membership.voters.push_back(reservation.node);
   }
@@ -163,6 +168,11 @@ Result<JoinToken> PlanBootstrap(std::span<const Surveyed> nodes, uint64_t cluste
     record.donor = record.reservations.front().node;
   }
   AssignRoles(initial_members.front()->peers.voters_max, &record);
+  if (record.membership.voters.size() == 2 &&
+      std::ranges::any_of(record.membership.members, &raft::Member::standby)) {
+    return Status(StatusCode::kInvalidArgument,
+                  "only two nodes would vote, because the others have raft.standby yes");
+  }
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
   AssertBootstrapRecord(record, nodes);
   return record;

@@ -33,7 +33,8 @@ Status CheckListened(std::span<const Surveyed> nodes);
 Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record);
 
 // Makes the first `voters_max` nodes in record->reservations voters, or all of them if `voters_max`
-// is 0. All other members become learners.
+// is 0. All other members become learners. A standby votes only if it is the donor, or if all of
+// these nodes are standbys.
 void AssignRoles(uint64_t voters_max, JoinToken* record);
 // Returns kInvalidArgument unless the members can reach each other at the addresses that they
 // announce.

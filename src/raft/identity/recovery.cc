@@ -31,7 +31,7 @@ bool CannotShare(const NodeView& node) {
 // Raft election.
 auto Rank(const NodeView& node) {
   return std::tuple(HasData(node), node.membership.generation, !node.forked, !node.distrusted,
-                    node.last_term, node.last_index, node.applied_index,
+                    node.last_term, node.last_index, !node.self.standby, node.applied_index,
                     node.disk == Disk::kIntact);
 }
 

@@ -31,7 +31,7 @@ def test_status_shows_the_members_as_they_were_added(cluster):
     fields = dict(field.split("=") for field in text["member4"].split(","))
     assert list(fields) == list(learner) == ["address", "client_address", "role", "state", "match", "lag_entries",
                                              "lag_ms", "last_contact_ms", "connected", "applied", "ready",
-                                             "conditions"]
+                                             "conditions", "standby"]
     assert all(fields[name] == str(learner[name]) for name in ("address", "role", "match", "connected"))
 
     change(leader, "REMOVE", 4)

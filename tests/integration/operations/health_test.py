@@ -84,6 +84,7 @@ ELSEWHERE = {
     "recovering": "shards/recovery_job_test.py",
     "repairing": "durability/repair_test.py",
     "second-leader": "../unit/raft/node/node_leader_test.cc",
+    "standby-votes": "cluster/standby_test.py",
     "uninitialized": "cluster/identity_test.py",
     "users-not-in-force": "commands/acl_test.py",
     "waiting": "cluster/identity_test.py",
