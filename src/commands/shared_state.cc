@@ -218,6 +218,12 @@ void InstallRecords(Records& records, const std::vector<SharedRecord>& wanted) {
   for (const SharedRecord& each : wanted) {
     if (records.Find(each.record) == nullptr) records.Set(each.record, each.definition);
   }
+  // A rule's losses end with it.
+  for (const auto& [loss, text] : records.Freeze(keyspace::kEventLossRecords)) {
+    const std::string stream = loss.substr(keyspace::kEventLossRecords.size());
+    if (records.Find(std::string(keyspace::kEventRuleRecords) + stream) == nullptr)
+      records.Remove(loss);
+  }
 }
 
 // Installs everything but the users. Changes nothing if it fails.
@@ -388,7 +394,10 @@ void ChangeEventRules(Context& ctx) {
   const std::optional<keyspace::EventRule> rule = kiwi::Decode<keyspace::EventRule>(ctx.args[2]);
   if (!rule) return ctx.reply.Error(kSyntaxError);
   const std::string record = keyspace::EventRule::RecordName(rule->db, rule->stream);
-  if (ctx.args[1] == "DEL") return ctx.reply.Integer(records.Remove(record) ? 1 : 0);
+  if (ctx.args[1] == "DEL") {
+    records.Remove(keyspace::EventLoss::RecordName(rule->db, rule->stream));
+    return ctx.reply.Integer(records.Remove(record) ? 1 : 0);
+  }
 
   std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(records);
   std::erase_if(others, [&rule](const keyspace::EventRule& other) {
@@ -398,7 +407,8 @@ void ChangeEventRules(Context& ctx) {
   uint64_t bytes = rule->WorstCaseBytes();
   for (const keyspace::EventRule& other : others) bytes += other.WorstCaseBytes();
   if (const auto limit = static_cast<uint64_t>(ctx.keyspace.options().maxmemory);
-      limit != 0 && bytes > limit / 4) {
+      ctx.db.access().feature_level < keyspace::kLevelOfVersion12 && limit != 0 &&
+      bytes > limit / 4) {
     return ctx.reply.Error("ERR the streams of all rules could take " + std::to_string(bytes) +
                            " bytes, which is more than a quarter of maxmemory; lower MAXLEN");
   }

@@ -70,6 +70,8 @@ inline constexpr std::string_view kIndexDeniedError =
 
 // `_events (ADD | DEL) rule` takes an encoded keyspace::EventRule, and replies like EVENTS.
 inline constexpr std::string_view kEventsCommand = "_events";
+// `_events-trim stream id` trims a rule's stream as MAXLEN allows, and at least up to `id`.
+inline constexpr std::string_view kTrimEventsCommand = "_events-trim";
 
 // `_config name value ...` changes the named settings (keyspace/settings.h) atomically.
 inline constexpr std::string_view kConfigCommand = "_config";

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/fields.h"
+#include "keyspace/types/stream_value.h"
 
 namespace kiwi::keyspace {
 
@@ -23,6 +24,70 @@ uint64_t EventRule::WorstCaseBytes() const {
   return length_max * (kOverheadBytes + (values ? 2 : 1) * kTextBytesMax);
 }
 
+const Stream* EventRule::FindStream(Keyspace& keyspace, const AccessContext& access) const {
+  if (std::cmp_greater_equal(db, keyspace.databases())) return nullptr;
+  const Object* const object = Db(keyspace, static_cast<int>(db), access).FindNoTouch(stream);
+  return object != nullptr && object->type() == Type::kStream ? &StreamOf(*object) : nullptr;
+}
+
+uint64_t EventRule::RetainedLength(const Stream& entries, uint64_t added) const {
+  const uint64_t length = entries.size() + added;
+  if (length <= length_max || entries.groups().empty()) return length_max;
+  StreamRange acknowledged;
+  acknowledged.limit = length - length_max;
+  entries.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    acknowledged.to = std::min(acknowledged.to, group->last_id);
+    if (const PendingEntry* const pending = group->pending().AtOrAfter(entries.first_entry())) {
+      StreamId before = pending->id;
+      before.Decrement();
+      acknowledged.to = std::min(acknowledged.to, before);
+    }
+  });
+  return length - entries.Count(acknowledged);
+}
+
+std::string EventLoss::RecordName(uint32_t db, std::string_view stream) {
+  return std::string(kEventLossRecords) + std::to_string(db) + ":" + std::string(stream);
+}
+
+EventLoss EventLoss::Read(const Records& records, uint32_t db, std::string_view stream) {
+  const Records::Text text = records.Find(RecordName(db, stream));
+  return text == nullptr ? EventLoss() : Decode<EventLoss>(*text).value_or(EventLoss());
+}
+
+void EventLoss::Add(Records& records, const EventRule& rule, uint64_t count, Reason reason) {
+  if (count == 0) return;
+  const EventLoss sum = {Read(records, rule.db, rule.stream).count + count, reason};
+  records.Set(RecordName(rule.db, rule.stream), Encode(sum));
+}
+
+uint64_t EstimateUnacknowledged(const Stream& stream) {
+  uint64_t most = 0;
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    const auto& pending = group->pending();
+    uint64_t count = pending.AtOrAfter(stream.first_entry()) != nullptr ? pending.size() : 0;
+    if (group->last_id < stream.last_entry())
+      count += static_cast<uint64_t>(stream.Lag(*group).value_or(INT64_MAX));
+    most = std::max(most, count);
+  });
+  return std::min(most, stream.size());
+}
+
+uint64_t CountUnacknowledged(const Stream& stream, StreamId last) {
+  uint64_t most = 0;
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    StreamRange unread = {.from = group->last_id, .to = last};
+    uint64_t count = unread.from < last && unread.from.Increment() ? stream.Count(unread) : 0;
+    group->pending().VisitFrom(stream.first_entry(), [&](const PendingEntry& entry) {
+      if (entry.id > std::min(last, group->last_id)) return false;
+      ++count;
+      return true;
+    });
+    most = std::max(most, count);
+  });
+  return most;
+}
+
 std::vector<EventRule> ReadEventRules(const Records& records) {
   std::vector<EventRule> rules;
   records.ForEach(kEventRuleRecords, [&rules](std::string_view, const Records::Text& text) {
@@ -33,10 +98,11 @@ std::vector<EventRule> ReadEventRules(const Records& records) {
 
 EventRules::EventRules(Records* records) : records_(*records) { records->AddListener(this); }
 
-bool EventRules::IsStream(int db, std::string_view key) const {
-  return std::ranges::any_of(*list_, [&](const EventRule& rule) {
-    return std::cmp_equal(rule.db, db) && rule.stream == key;
-  });
+const EventRule* EventRules::Find(int db, std::string_view stream) const {
+  for (const EventRule& rule : *list_) {
+    if (std::cmp_equal(rule.db, db) && rule.stream == stream) return &rule;
+  }
+  return nullptr;
 }
 
 void EventRules::OnRecordChanged(std::string_view name, const std::string* /*text*/) {

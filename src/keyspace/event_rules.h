@@ -13,10 +13,14 @@
 
 #include "keyspace/keyspace.h"
 #include "keyspace/records.h"
+#include "keyspace/types/stream_id.h"
 
 namespace kiwi::keyspace {
 
+class Stream;
+
 inline constexpr std::string_view kEventRuleRecords = "events:";
+inline constexpr std::string_view kEventLossRecords = "events-lost:";
 
 struct EventRule {
   static constexpr size_t kTextBytesMax = 4096;  // An entry cuts its key and value here.
@@ -24,8 +28,13 @@ struct EventRule {
   static std::string RecordName(uint32_t db, std::string_view stream);
   // Returns true if every key with the prefix is in the slot of the stream, as shards require.
   bool StaysInSlot() const;
-  // Returns the memory that the stream takes at most.
+  // Returns the memory that the stream takes at most, below kLevelOfVersion12.
   uint64_t WorstCaseBytes() const;
+  // Returns null if the stream is missing, or of another type. Requires its stripe lock.
+  const Stream* FindStream(Keyspace& keyspace, const AccessContext& access) const;
+  // Returns the length to which `entries` may be trimmed after `added` more. That is length_max,
+  // unless a consumer group has yet to acknowledge an older entry.
+  uint64_t RetainedLength(const Stream& entries, uint64_t added = 0) const;
 
   bool Valid() const { return length_max > 0 && length_max <= INT32_MAX; }
   static auto Fields(auto& r) {
@@ -39,6 +48,27 @@ struct EventRule {
   uint64_t length_max = 0;
   bool values = false;  // An entry for an expired string has its value.
 };
+
+// The events that a rule has lost on this shard since the last EVENTS RESET. It is a record, so
+// that it outlasts restarts and failovers.
+struct EventLoss {
+  enum class Reason : uint8_t { kMemory, kLargeWrite, kDeleted, kAppendFailed };
+
+  static std::string RecordName(uint32_t db, std::string_view stream);
+  static EventLoss Read(const Records& records, uint32_t db, std::string_view stream);
+  // Only the applier may call this, from kLevelOfVersion12 on. Does nothing if `count` is 0.
+  static void Add(Records& records, const EventRule& rule, uint64_t count, Reason reason);
+
+  static auto Fields(auto& l) { return std::tie(l.count, l.reason); }
+
+  uint64_t count = 0;
+  Reason reason = Reason::kMemory;  // Of the latest loss.
+};
+
+// These return the highest number of entries that one consumer group has not acknowledged. The
+// estimate visits only the groups. The count is of the entries up to `last`, and visits them.
+uint64_t EstimateUnacknowledged(const Stream& stream);
+uint64_t CountUnacknowledged(const Stream& stream, StreamId last);
 
 // Returns the rules in the order of their records' names.
 std::vector<EventRule> ReadEventRules(const Records& records);
@@ -55,7 +85,8 @@ class EventRules final : public RecordListener {
   StripeSet stripes() const { return stripes_.load(std::memory_order_acquire); }
   // These require a stripe lock.
   const List& list() const { return list_; }
-  bool IsStream(int db, std::string_view key) const;
+  const EventRule* Find(int db, std::string_view stream) const;  // Null if there is none.
+  bool IsStream(int db, std::string_view key) const { return Find(db, key) != nullptr; }
 
  private:
   void OnRecordChanged(std::string_view name, const std::string* text) override;

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/text.h"
+#include "commands/core/budget.h"
 #include "commands/core/expiry_args.h"
 #include "commands/core/handler_call.h"
 #include "keyspace/slot_states.h"
@@ -17,7 +18,27 @@
 namespace kiwi::request {
 namespace {
 
+using keyspace::EventLoss;
 using keyspace::EventRule;
+
+// The events of one record may take apply-growth-limit, within these bounds. The lower one holds a
+// record of expired keys with the longest values.
+constexpr int64_t kQueuedEventBytesMin = 4 << 20;
+constexpr int64_t kQueuedEventBytesMax = 256 << 20;
+
+std::string_view ExplainLoss(EventLoss::Reason reason) {
+  switch (reason) {
+    case EventLoss::Reason::kMemory:
+      return "it outgrew its share of the memory";
+    case EventLoss::Reason::kLargeWrite:
+      return "one write raised too many";
+    case EventLoss::Reason::kDeleted:
+      return "it was deleted or moved";
+    case EventLoss::Reason::kAppendFailed:
+      break;
+  }
+  return "its key held another type (WRONGTYPE), or its ids were used up";
+}
 
 bool Selects(const EventRule& rule, keyspace::KeyEvent event) {
   // "new", "overwritten" and "type_changed" only accompany another event.
@@ -37,6 +58,15 @@ std::string IdText(keyspace::StreamId id) { return fmt::format("{}-{}", id.ms, i
 }  // namespace
 
 std::string EventAppender::fault() const {
+  std::string losses;
+  for (const EventRule& rule : keyspace::ReadEventRules(keyspace_.records())) {
+    const EventLoss loss = EventLoss::Read(keyspace_.records(), rule.db, rule.stream);
+    if (loss.count == 0) continue;
+    losses += fmt::format("{}the stream {} of database {} has lost {} events, last because {}",
+                          losses.empty() ? "" : "; ", Printable(rule.stream, 64), rule.db,
+                          loss.count, ExplainLoss(loss.reason));
+  }
+  if (!losses.empty()) return losses;
   MutexLock lock(mu_);
   for (const auto& [record, text] : faults_) {
     if (keyspace_.records().Find(record) != nullptr) return text;
@@ -65,6 +95,7 @@ void EventAppender::Remember(size_t rule, const keyspace::Object* stream) {
   if (found == nullptr || found->entries_added < pending_[rule].entries_added) return;
   pending_[rule].entries_added = found->entries_added;
   pending_[rule].last_id = found->last_id;
+  pending_[rule].unacknowledged = keyspace::EstimateUnacknowledged(*found);
 }
 
 // --- collecting ---
@@ -88,16 +119,29 @@ void EventAppender::OnFieldsExpired(int db, std::string_view key) {
 }
 
 void EventAppender::OnCommandDone(const keyspace::Cause& cause) {
-  commands::ForEachKeyEvent(changed_, cause,
-                            [this](const commands::ChangedKey& change, keyspace::KeyEvent event) {
-                              Raise(change.db, change.key, event);
-                            });
+  // NoteEarlyLosses would not notice that a longer stream has taken the place of a rule's own.
+  const auto note_replaced = [this](size_t i) {
+    const EventRule& rule = (*list_)[i];
+    if (!keeps_unread() || !keyspace_.slots().serves(KeySlot(rule.stream))) return;
+    EventLoss::Add(keyspace_.records(), rule, std::exchange(pending_[i].unacknowledged, 0),
+                   EventLoss::Reason::kDeleted);
+  };
+  const auto on_event = [&](const commands::ChangedKey& change, keyspace::KeyEvent event) {
+    Raise(change.db, change.key, event);
+    for (size_t i = 0; (event.event_class == 'o' || !change.exists) && i < list_->size(); ++i) {
+      if (std::cmp_equal((*list_)[i].db, change.db) && (*list_)[i].stream == change.key)
+        note_replaced(i);
+    }
+  };
+  commands::ForEachKeyEvent(changed_, cause, on_event);
   changed_.clear();
   for (size_t i = 0; !replaced_.empty() && i < list_->size(); ++i) {
-    if (std::ranges::count(replaced_, static_cast<int>((*list_)[i].db)) != 0)
-      Queue(i, {.name = cause.command == "swapdb" ? "swapdb" : "flush", .key = {}, .value = {}});
+    if (std::ranges::count(replaced_, static_cast<int>((*list_)[i].db)) == 0) continue;
+    note_replaced(i);
+    Queue(i, {.name = cause.command == "swapdb" ? "swapdb" : "flush", .key = {}, .value = {}});
   }
   replaced_.clear();
+  DropUnwanted();
 }
 
 void EventAppender::Raise(int db, std::string_view key, keyspace::KeyEvent event,
@@ -120,13 +164,38 @@ void EventAppender::Raise(int db, std::string_view key, keyspace::KeyEvent event
   }
 }
 
-// The rule's cap also bounds the memory and the work of a script that raises any number of events.
+// Bounds the memory and the work of a script that raises any number of events.
 void EventAppender::Queue(size_t rule, Event event) {
   Pending& pending = pending_[rule];
+  pending.bytes += event.bytes();
+  queued_bytes_ += event.bytes();
   pending.events.push_back(std::move(event));
-  if (pending.events.size() <= (*list_)[rule].length_max) return;
+  if (!keeps_unread()) {
+    if (pending.events.size() > (*list_)[rule].length_max) DropOldest(pending);
+  } else if (std::cmp_greater(queued_bytes_, kQueuedEventBytesMin)) {
+    const int64_t growth = commands::Budget(keyspace_).growth_left();
+    const int64_t limit = std::clamp(growth, kQueuedEventBytesMin, kQueuedEventBytesMax);
+    while (std::cmp_greater(queued_bytes_, limit))
+      DropOldest(*std::ranges::max_element(pending_, {}, &Pending::bytes));
+  }
+}
+
+void EventAppender::DropOldest(Pending& pending) {
+  pending.bytes -= pending.events.front().bytes();
+  queued_bytes_ -= pending.events.front().bytes();
   pending.events.pop_front();
   ++pending.trimmed;
+}
+
+// This reads the keyspace, so it cannot run while a command is changing a key.
+void EventAppender::DropUnwanted() {
+  for (size_t i = 0; i < list_->size(); ++i) {
+    const EventRule& rule = (*list_)[i];
+    if (pending_[i].events.size() <= rule.length_max) continue;
+    const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
+    if (stream != nullptr && !stream->groups().empty()) continue;
+    while (pending_[i].events.size() > rule.length_max) DropOldest(pending_[i]);
+  }
 }
 
 // --- appending ---
@@ -153,8 +222,9 @@ void EventAppender::End() {
     Pending& pending = pending_[i];
     if (is_due(i)) Append((*list_)[i], pending);
     pending.events.clear();
-    pending.trimmed = pending.entries_added = 0;
+    pending.bytes = pending.trimmed = pending.entries_added = pending.unacknowledged = 0;
   }
+  queued_bytes_ = 0;
 }
 
 // The stream itself holds the sequence, which therefore migrates and is backed up with it. So a
@@ -180,14 +250,26 @@ uint64_t EventAppender::ResumeSequence(const EventRule& rule, const Pending& pen
   return wanted;
 }
 
-void EventAppender::Append(const EventRule& rule, const Pending& pending) {
-  uint64_t sequence = ResumeSequence(rule, pending);
-  if (pending.events.empty()) return;
-  const std::string length_max = std::to_string(rule.length_max);
-  bool appended = true;
-  for (const Event& event : pending.events) {
+// Records the events that are lost before anything is appended.
+void EventAppender::NoteEarlyLosses(const EventRule& rule, const Pending& pending) {
+  if (pending.trimmed == 0 && pending.entries_added == 0) return;
+  const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
+  if ((stream != nullptr ? stream->entries_added : 0) < pending.entries_added)
+    EventLoss::Add(keyspace_.records(), rule, pending.unacknowledged, EventLoss::Reason::kDeleted);
+  uint64_t lost = pending.trimmed;
+  if (stream == nullptr || stream->groups().empty())
+    lost = std::min(lost,
+                    rule.length_max - std::min<uint64_t>(rule.length_max, pending.events.size()));
+  EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kLargeWrite);
+}
+
+size_t EventAppender::AddEntries(const EventRule& rule, const std::deque<Event>& events,
+                                 uint64_t sequence, uint64_t length_max) {
+  const std::string length = std::to_string(length_max);
+  size_t added = 0;
+  for (const Event& event : events) {
     const std::string number = std::to_string(++sequence);
-    std::array<std::string_view, 15> args = {"xadd",     rule.stream, "maxlen", length_max,
+    std::array<std::string_view, 15> args = {"xadd",     rule.stream, "maxlen", length,
                                              "*",        "seq",       number,   "event",
                                              event.name, "key",       event.key};
     size_t size = 11;
@@ -197,14 +279,29 @@ void EventAppender::Append(const EventRule& rule, const Pending& pending) {
     };
     if (event.value) add("value", *event.value);
     if (event.truncated) add("truncated", "1");
-    appended = Call(rule, commands::Args(args).first(size));
-    if (!appended) break;
+    if (!Call(rule, commands::Args(args).first(size))) break;
+    ++added;
   }
+  return added;
+}
+
+void EventAppender::Append(const EventRule& rule, const Pending& pending) {
+  if (keeps_unread()) NoteEarlyLosses(rule, pending);
+  const uint64_t sequence = ResumeSequence(rule, pending);
+  const size_t count = pending.events.size();
+  if (count == 0) return;
+  const keyspace::Stream* const stream =
+      keeps_unread() ? rule.FindStream(keyspace_, access_) : nullptr;
+  const uint64_t length = stream != nullptr ? rule.RetainedLength(*stream, count) : rule.length_max;
+  const size_t lost = count - AddEntries(rule, pending.events, sequence, length);
+  if (keeps_unread())
+    EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kAppendFailed);
+  const bool unrecorded = lost != 0 && !keeps_unread();
   MutexLock lock(mu_);
-  if (appended && faults_.empty()) [[likely]]
+  if (!unrecorded && faults_.empty()) [[likely]]
     return;
   const std::string record = EventRule::RecordName(rule.db, rule.stream);
-  if (appended) return void(faults_.erase(record));
+  if (!unrecorded) return void(faults_.erase(record));
   faults_[record] =
       fmt::format("events for the stream {} of database {} are lost: {}",
                   Printable(rule.stream, 64), rule.db, reply_.substr(1, reply_.size() - 3));

@@ -15,6 +15,7 @@
 #include "commands/core/key_events.h"
 #include "keyspace/change.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/types/stream.h"
 
 namespace kiwi::request {
@@ -40,11 +41,14 @@ class EventAppender final : private keyspace::EventListener {
       End();
   }
 
-  // Describes why a rule has lost its latest event, or returns an empty string.
+  // Describes the events that the rules have lost, or returns an empty string.
   std::string fault() const KIWI_EXCLUDES(mu_);
 
  private:
   struct Event {
+    // Returns about the memory that it takes, but the same number on every node.
+    uint64_t bytes() const { return 128 + key.size() + (value ? value->size() : 0); }
+
     std::string_view name;  // A constant.
     std::string key;
     std::optional<std::string> value;
@@ -53,9 +57,11 @@ class EventAppender final : private keyspace::EventListener {
   // A record's changes to the stream of one rule.
   struct Pending {
     std::deque<Event> events;
-    uint64_t trimmed = 0;  // Earlier events, which the stream would not keep.
+    uint64_t bytes = 0;    // Of `events`.
+    uint64_t trimmed = 0;  // Earlier events, which were dropped.
     // The stream's counters from before the record, if that may delete the stream.
     uint64_t entries_added = 0;
+    uint64_t unacknowledged = 0;
     keyspace::StreamId last_id;
   };
 
@@ -72,10 +78,18 @@ class EventAppender final : private keyspace::EventListener {
   void Raise(int db, std::string_view key, keyspace::KeyEvent event,
              const keyspace::Object* expired = nullptr);
   void Queue(size_t rule, Event event);
+  void DropOldest(Pending& pending);
+  // Drops the queued events that MAXLEN would trim from a stream without consumer groups.
+  void DropUnwanted();
   void Remember(size_t rule, const keyspace::Object* stream);
   // Returns the last number in the rule's sequence, after restoring it if necessary.
   uint64_t ResumeSequence(const keyspace::EventRule& rule, const Pending& pending);
   void Append(const keyspace::EventRule& rule, const Pending& pending);
+  // Returns how many events it has appended. `sequence` is the number of the previous one.
+  size_t AddEntries(const keyspace::EventRule& rule, const std::deque<Event>& events,
+                    uint64_t sequence, uint64_t length_max);
+  void NoteEarlyLosses(const keyspace::EventRule& rule, const Pending& pending);
+  bool keeps_unread() const { return access_.feature_level >= keyspace::kLevelOfVersion12; }
   // Runs a write as a part of the record. Returns false if it has failed.
   bool Call(const keyspace::EventRule& rule, commands::Args args);
   keyspace::Db DbOf(const keyspace::EventRule& rule) const {
@@ -89,12 +103,14 @@ class EventAppender final : private keyspace::EventListener {
   keyspace::EventRules::List list_;
   keyspace::AccessContext access_;
   bool importing_ = false;
+  uint64_t queued_bytes_ = 0;
   std::vector<Pending> pending_;               // By rule.
   std::vector<commands::ChangedKey> changed_;  // By the current command,
   std::vector<int> replaced_;                  // like these databases.
   std::string reply_;
 
   mutable Mutex mu_;
+  // Stands in for keyspace::EventLoss below kLevelOfVersion12.
   std::map<std::string, std::string> faults_ KIWI_GUARDED_BY(mu_);  // By the name of the record.
 };
 

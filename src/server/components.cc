@@ -157,6 +157,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                 [this] {
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
+      event_trimmer(engine.get(), &channel),
       access_reporter(&engine->keyspace(), &path.reads, &path.memory.evictor(), &peer_calls),
       defragmenter(engine.get(), &channel, clock),
       pressure_control(&pressure, engine.get(), &path.memory, &defragmenter, &peer_calls),

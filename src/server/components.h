@@ -31,6 +31,7 @@
 #include "request/memory/access_reporter.h"
 #include "request/memory/client_evictor.h"
 #include "request/memory/defragmenter.h"
+#include "request/memory/event_trimmer.h"
 #include "request/memory/pressure_control.h"
 #include "request/memory/reclaimer.h"
 #include "request/request_path.h"
@@ -128,6 +129,7 @@ struct Components {
   search::Service search;
   DebugPauses debug;
   memory::Reclaimer reclaimer;
+  memory::EventTrimmer event_trimmer;
   memory::AccessReporter access_reporter;
   memory::Defragmenter defragmenter;
   memory::PressureControl pressure_control;

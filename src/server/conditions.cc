@@ -79,9 +79,12 @@ constexpr health::Kind kSettingsNotInForce = {
     "settings-not-in-force", Severity::kWarning, kNoEffect,
     "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "
     "with CONFIG REWRITE"};
-constexpr health::Kind kEventsLost = {
-    "events-lost", Severity::kDegraded, kNoEffect,
-    "delete the stream's key, or remove the rule with EVENTS DEL"};
+constexpr health::Kind kEventsLost = {"events-lost", Severity::kDegraded, kNoEffect,
+                                      "remove the cause, make up for the missing events, and run "
+                                      "EVENTS RESET STREAM on this node"};
+constexpr health::Kind kEventsBacklog = {
+    "events-backlog", Severity::kWarning, kNoEffect,
+    "find the consumer group with XINFO GROUPS, and start its workers or destroy it"};
 constexpr health::Kind kSaveFailed = {"save-failed", Severity::kWarning, kNoEffect,
                                       "remove the cause, and run BGSAVE"};
 
@@ -218,6 +221,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kSaveFailed,
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
   out.Check(kEventsLost, parts_.engine->applier().events().fault());
+  out.Check(kEventsBacklog, parts_.event_trimmer.DescribeBacklog(), {.after_ms = 1000});
   parts_.search.CheckConditions(out);
   parts_.recovery_job.CheckConditions(out);
   shards::CheckShardConditions(parts_.view.sharding, out);

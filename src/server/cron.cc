@@ -64,6 +64,7 @@ void Cron::Housekeeping(int64_t now_ms) {
   parts_.tracking.Maintain();
   parts_.client_evictor.RunCycle();
   parts_.reclaimer.Tick();
+  if (!parts_.dispatcher.draining() && !parts_.dispatcher.paused()) parts_.event_trimmer.Tick();
   parts_.access_reporter.Tick();
 }
 

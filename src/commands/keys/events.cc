@@ -9,18 +9,26 @@
 #include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
+#include "commands/core/handler_call.h"
 #include "commands/core/key_events.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
+#include "commands/types/stream_args.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/feature_level.h"
+#include "keyspace/slot_states.h"
+#include "keyspace/types/stream.h"
 
 namespace kiwi::commands {
 namespace {
 
 using Rule = keyspace::EventRule;
+using keyspace::EventLoss;
+
+constexpr std::string_view kResetEventsCommand = "_events-reset";
 
 Rule RuleForStream(const Context& ctx) {
   return {.db = static_cast<uint32_t>(ctx.db.index()),
@@ -96,6 +104,33 @@ void EventsDel(Context& ctx) {
   if (RequireStream(ctx)) ChangeRules(ctx, "DEL", RuleForStream(ctx));
 }
 
+void EventsReset(Context& ctx) {
+  const std::string_view args[] = {kResetEventsCommand, ctx.args[2]};
+  if (RequireStream(ctx)) ctx.reply.buffer() += ctx.server->keyspace->Write(ctx.db.index(), args);
+}
+
+// Returns the enabled users who may run a command that reveals entries of the rule's stream.
+std::vector<acl::AclUserRef> ReadersOfEvents(const acl::AclUsers& users, const Rule& rule) {
+  const std::string_view key = rule.stream;
+  const std::vector<std::string_view> reads[] = {
+      {"xrange", key, "-", "+"},
+      {"xrevrange", key, "+", "-"},
+      {"xread", "streams", key, "0"},
+      {"xreadgroup", "group", "g", "c", "streams", key, ">"},
+      {"xclaim", key, "g", "c", "0", "0"},
+      {"xautoclaim", key, "g", "c", "0", "0"},
+      {"xinfo", "stream", key},
+      {"dump", key}};
+  std::vector<acl::AclUserRef> readers = users.All();
+  std::erase_if(readers, [&](const acl::AclUserRef& user) {
+    const auto allows = [&](Args call) {
+      return !user->permissions.Check(*CommandTable::Get().Find(call), call, rule.db);
+    };
+    return !user->rules.on || std::ranges::none_of(reads, allows);
+  });
+  return readers;
+}
+
 void EventsList(Context& ctx) {
   if (const Status current = ctx.server->keyspace->CatchUp(); !current.ok())
     return ReplyShardStatus(ctx.reply, current);
@@ -106,12 +141,48 @@ void EventsList(Context& ctx) {
   for (const Rule& rule : rules) {
     std::string names = rule.events.empty() ? "*" : "";
     for (const std::string& name : rule.events) names.append(names.empty() ? "" : ",").append(name);
-    ReplyMap(ctx.reply, {{"stream", rule.stream},
-                         {"prefix", rule.prefix},
-                         {"on", names},
-                         {"maxlen", rule.length_max},
-                         {"values", rule.values}});
+    ReplyMap(ctx.reply,
+             {{"stream", rule.stream},
+              {"prefix", rule.prefix},
+              {"on", names},
+              {"maxlen", rule.length_max},
+              {"values", rule.values},
+              {"lost", EventLoss::Read(ctx.keyspace.records(), rule.db, rule.stream).count}},
+             /*further=*/1);
+    const std::vector<acl::AclUserRef> readers = ReadersOfEvents(*ctx.server->users, rule);
+    ctx.reply.Bulk("readers");
+    ctx.reply.Array(readers.size());
+    for (const acl::AclUserRef& user : readers) ctx.reply.Bulk(user->name);
   }
+}
+
+void ResetEventLoss(Context& ctx) {
+  keyspace::Records& records = ctx.keyspace.records();
+  const auto db = static_cast<uint32_t>(ctx.db.index());
+  ctx.reply.Integer(static_cast<int64_t>(EventLoss::Read(records, db, ctx.args[1]).count));
+  records.Remove(EventLoss::RecordName(db, ctx.args[1]));
+}
+
+void TrimEvents(Context& ctx) {
+  const Rule* const rule = ctx.keyspace.event_rules().Find(ctx.db.index(), ctx.args[1]);
+  const keyspace::Stream* const stream =
+      rule != nullptr ? rule->FindStream(ctx.keyspace, ctx.db.access()) : nullptr;
+  keyspace::StreamRange range;
+  if (stream == nullptr || !ParseStreamId(ctx.args[2], &range.to) ||
+      !ctx.keyspace.slots().serves(KeySlot(rule->stream)))
+    return ctx.reply.Integer(0);
+  const uint64_t retained = std::min(stream->size(), rule->RetainedLength(*stream));
+  const uint64_t left = std::min(retained, stream->size() - stream->Count(range));
+  // Without a group, nobody knows which entries have been read, and MAXLEN is the promise.
+  uint64_t lost = retained - left;
+  if (lost != 0 && !stream->groups().empty())
+    lost = keyspace::CountUnacknowledged(*stream, range.to);
+  EventLoss::Add(ctx.keyspace.records(), *rule, lost, EventLoss::Reason::kMemory);
+  // Redis replicas and slot migrations see an ordinary XTRIM.
+  const std::string length = std::to_string(left);
+  const std::string_view trim[] = {"xtrim", ctx.args[1], "maxlen", length};
+  CallHandler(ctx.keyspace, *CommandTable::Get().Find(trim),
+              {.args = trim, .db = ctx.db.index(), .access = ctx.db.access()}, ctx.reply);
 }
 
 constexpr std::string_view kRulesCost = "O(N) where N is the number of rules";
@@ -125,11 +196,23 @@ constexpr CommandSpec kEventsSubcommands[] = {
          {"stream", "7.0.0", kRulesCost, "Removes the rule of a stream, and keeps the stream."}),
     Help("7.0.0"),
     Spec("list", EventsList, 2, kWithData, kNoKeys,
-         {"", "7.0.0", kRulesCost, "Returns the rules of the selected database."}),
+         {"", "7.0.0", kRulesCost,
+          "Returns the rules of the selected database, with their losses and their readers."}),
+    Spec("reset", EventsReset, 3, kWithData, kNoKeys,
+         {"stream", "7.0.0", "O(1)",
+          "Returns the number of events that a rule has lost, and sets it to 0."},
+         {.feature_level = keyspace::kLevelOfVersion12}),
 };
 
 constexpr CommandSpec kEventsCommands[] = {
     Container("events", kEventsSubcommands, "7.0.0", "Manages durable keyspace events."),
+    Spec(kResetEventsCommand, ResetEventLoss, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(1)", "Forgets the losses of a rule for events."},
+         {.feature_level = keyspace::kLevelOfVersion12}),
+    Spec(kTrimEventsCommand, TrimEvents, 3, kWrite | kInternal, kDeletesFromKey,
+         {"", "7.0.0", "O(N) where N is the number removed",
+          "Trims the stream of a rule for events."},
+         {.feature_level = keyspace::kLevelOfVersion12}),
 };
 
 }  // namespace

@@ -34,6 +34,17 @@ size_t StreamEntries::BytesOf(const StreamLeaf& leaf) {
   return AllocationSize(Cow<StreamLeaf>::kNodeBytes) + FootprintOf(leaf.memory_bytes());
 }
 
+StreamId StreamEntries::LastIdToFree(size_t bytes) const {
+  StreamId last;
+  leaves_.VisitFrom(StreamId(), [&](const Cow<StreamLeaf>& leaf) {
+    if (bytes == 0) return false;
+    bytes -= std::min(bytes, BytesOf(*leaf));
+    last = leaf->last();
+    return true;
+  });
+  return last;
+}
+
 uint64_t StreamEntries::Count(const StreamRange& range) const {
   uint64_t count = 0;
   const Cow<StreamLeaf>* const begin = leaves_.AtOrBefore(range.from);

@@ -41,6 +41,9 @@ class StreamEntries {
   void ForEach(const StreamRange& range, FunctionRef<void(const StreamEntry&)> visit) const;
   // Returns the id of the first or last entry, or 0-0 if there is none.
   StreamId Edge(bool last) const;
+  // Returns the id up to which entries must be removed to free `bytes`, or 0-0 if that is 0. The
+  // result may differ between nodes.
+  StreamId LastIdToFree(size_t bytes) const;
   void ForEachLeaf(FunctionRef<void(const StreamLeaf&)> visit) const;
 
  protected:

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from testing import paths, redis_diff
-from testing.cluster import STEADY, wait_equal
+from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.command_generator import Generator
 from testing.ctl import ctl, succeeded
 from testing.events import add_rule, events_in
@@ -54,7 +54,8 @@ def test_the_stream_has_the_notifications_of_random_commands(start_cluster, star
 def test_a_rule_selects_by_database_prefix_and_name(client):
     add_rule(client.command, "log", "s:", "expired,DEL,new", 100, "VALUES")
     assert [as_dict(rule) for rule in client.command("EVENTS", "LIST")] == [
-        {"stream": "log", "prefix": "s:", "on": "expired,del,new", "maxlen": 100, "values": 1}]
+        {"stream": "log", "prefix": "s:", "on": "expired,del,new", "maxlen": 100, "values": 1, "lost": 0,
+         "readers": [b"default"]}]
     try:
         client.pipeline([("MSET", "s:1", 1, "other", 1), ("DEL", "s:1", "other"), ("SELECT", 1), ("SET", "s:2", 1),
                          ("SELECT", 0), ("SET", "s:3", "x" * 5000, "PX", 1)])
@@ -91,6 +92,106 @@ def test_the_sequence_outlives_the_stream(node, start_node, tmp_path):
     assert events_in(clone.command, "log")[-1] == (seq + 1, "set", "k")
 
 
+def raise_events(send, count, key="k"):
+    ok(send("EVAL", "for i = 1, ARGV[1] do redis.call('SET', KEYS[1], i) end return 1", 1, key, count))
+
+
+def add_rule_with_group(send, stream="log", prefix="k"):
+    add_rule(send, stream, prefix, "set", 10)
+    ok(send("XGROUP", "CREATE", stream, "group", 0, "MKSTREAM"))
+
+
+def listed(node, field):
+    return [as_dict(rule)[field] for rule in ok(node.command("EVENTS", "LIST"))]
+
+
+def test_events_stay_until_every_group_has_acknowledged_them(start_node):
+    node = start_node()
+    add_rule_with_group(node.command)
+    ok(node.command("XGROUP", "CREATE", "log", "fast", 0))
+    raise_events(node.command, 500)
+    ok(node.command("XREADGROUP", "GROUP", "fast", "c", "NOACK", "STREAMS", "log", ">"))
+    raise_events(node.command, 1)
+    ids = [entry[0] for entry in node.command("XREADGROUP", "GROUP", "group", "c", "STREAMS", "log", ">")[0][1]]
+    assert node.command("XACK", "log", "group", *ids[:200], *ids[201:]) == 500
+    raise_events(node.command, 1)
+    assert [seq for seq, _, _ in events_in(node.command, "log")] == list(range(201, 503))
+    ok(node.command("XACK", "log", "group", ids[200]))
+    wait_until("the stream shrinks without another event", lambda: node.command("XLEN", "log") == 10)
+    assert listed(node, "lost") == [0]
+    ok(node.command("COPY", "log", "copy"))
+    ok(node.command("RENAME", "copy", "log"))
+    assert listed(node, "lost") == [2]
+    ok(node.command("FLUSHALL"))
+    assert listed(node, "lost") == [4]
+
+
+def test_a_loss_above_the_share_is_reported_until_it_is_reset(start_cluster, start_reference):
+    cluster, replica = start_cluster(STEADY), start_reference()
+    follower = cluster.followers()[0]
+    with replica.client() as redis:
+        follow(redis, cluster.leader())
+    add_rule_with_group(follower.command)
+    add_rule_with_group(follower.command, "small", "x")
+    raise_events(follower.command, 100, "x")
+    raise_events(follower.command, 5000, "k" * 1000)
+    ok(follower.command("CONFIG", "SET", "maxmemory", "8mb"))
+    wait_condition(follower, "events-lost")
+    ok(follower.command("CONFIG", "SET", "maxmemory", 0))
+    ok(follower.command("SET", "last", 1))
+    wait_until("the replica has the trim",
+               lambda: replica.ask("GET", "last") and replica.ask("XLEN", "log") == follower.ask("XLEN", "log"))
+    follower.stop()
+    follower.start()
+    cluster.wait_serving()
+    wait_condition(follower, "events-lost")
+    left = follower.command("XLEN", "log")
+    assert 900 < left < 2100 and listed(follower, "lost") == [5000 - left, 0]
+    assert follower.command("EVENTS", "RESET", "log") == 5000 - left
+    wait_until("the condition ends", lambda: all("events-lost" not in node.conditions() for node in cluster.servers))
+    wait_equal(cluster.servers)
+
+
+def test_acknowledged_events_above_the_share_are_no_loss(start_node):
+    node = start_node()
+    for stream in ("grouped", "plain"):
+        add_rule(node.command, stream, "k", "set")
+    raise_events(node.command, 3000, "k" * 1000)
+    ok(node.command("XGROUP", "CREATE", "grouped", "group", "$"))
+    ok(node.command("CONFIG", "SET", "maxmemory", "8mb"))
+    wait_until("both are trimmed", lambda: node.command("XLEN", "grouped") + node.command("XLEN", "plain") < 2100)
+    assert [count > 0 for count in listed(node, "lost")] == [False, True]
+
+
+def test_the_events_of_one_write_are_bounded_in_bytes(start_node):
+    node = start_node({"storage.apply-growth-limit": "4mb"})
+    add_rule_with_group(node.command)
+    raise_events(node.command, 5000, "k" * (1024 - 128))
+    assert [seq for seq, _, _ in events_in(node.command, "log")] == list(range(905, 5001))
+    assert listed(node, "lost") == [904]
+
+
+def test_maxlen_is_a_hard_limit_at_the_feature_level_of_0_11(start_node):
+    node = start_node({"raft.feature-level-max": 2, "maxmemory": "100mb"})
+    assert "quarter of maxmemory" in error_of(node.command(*"EVENTS ADD s PREFIX a ON set MAXLEN 10000".split()))
+    add_rule_with_group(node.command)
+    raise_events(node.command, 50)
+    assert node.command("XLEN", "log") == 10 and listed(node, "lost") == [0]
+    assert "feature level" in error_of(node.command("EVENTS", "RESET", "log"))
+
+
+def test_a_rule_outlives_its_author_and_names_its_readers(start_node):
+    node = start_node()
+    for user in ("author on ~* +@all", "worker on ~log +xreadgroup", "app on ~k* +@all", "gone off ~* +@all"):
+        ok(node.command("ACL", "SETUSER", *user.split(), "nopass"))
+    with node.client() as client:
+        ok(client.command("AUTH", "author", ""))
+        add_rule(client.command, "log", "k")
+    ok(node.command("ACL", "DELUSER", "author"))
+    raise_events(node.command, 1)
+    assert node.command("XLEN", "log") == 1 and listed(node, "readers") == [[b"default", b"worker"]]
+
+
 def test_bad_rules_are_refused(start_node):
     node = start_node({"maxmemory": "100mb"})
     ok(node.command("SET", "text", 1))
@@ -99,7 +200,6 @@ def test_bad_rules_are_refused(start_node):
     for rule, why in (("s PREFIX a ON expird MAXLEN 1", "unknown event 'expird'"),
                       ("s PREFIX a ON set, MAXLEN 1", "unknown"),
                       ("s PREFIX a ON set MAXLEN 0", "MAXLEN"), ("s PREFIX a ON set MAXLEN 9999999999", "MAXLEN"),
-                      ("s PREFIX a ON set MAXLEN 10000", "quarter of maxmemory"),
                       ("s ON set PREFIX a MAXLEN 1", "syntax"),
                       ("s PREFIX a ON set MAXLEN 1 VALUES", "VALUES"), ("text PREFIX a ON set MAXLEN 1", "WRONGTYPE")):
         assert why in error_of(node.command("EVENTS", "ADD", *rule.split())), rule
@@ -137,6 +237,11 @@ def test_events_follow_their_slot(start_shards):
         source = shards.owner("{a}")
         shards.migrate(source, 1 - source, 15495, 15495)
     assert events_in(shards.command, "{a}log") == [(n + 1, "set", f"{{a}}k{n}") for n in range(3)]
+    ok(shards.admin("CONFIG", "SET", "maxmemory", "8mb"))
+    owner = shards.leader(shards.owner("{a}"))
+    raise_events(owner.command, 3000, "{a}" + "k" * 1000)
+    wait_condition(owner, "events-lost")
+    assert owner.command("EVENTS", "RESET", "{a}log") > 0
 
 
 @pytest.mark.parametrize("count", [5000, pytest.param(100_000, marks=pytest.mark.slow)])

@@ -188,7 +188,7 @@ def observe(client):
                                      "DIALECT", 2))
         seen[f"FT.SEARCH {index} {query}"] = sorted(key.decode() for key in keys)
     if rules := ok(client.command("EVENTS", "LIST")):
-        seen["EVENTS LIST"] = str(rules)
+        seen["EVENTS LIST"] = str([rule[:10] for rule in rules])  # These fields define the rule.
         seen["XLEN changes"] = client.command("XLEN", "changes")
         seen["FT.SEARCH items"] = str(ok(client.command("FT.SEARCH", "items", "@colour:{green}", "NOCONTENT")))
     return seen

@@ -25,6 +25,7 @@ CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
 def observe(golden, client):
     """Gives expiry times relative to one of them, because changes of the leader shift them all (decision 013)."""
     seen = golden["observe"](client) | CHANGED_BY_THE_LOAD
+    seen["EVENTS LIST"] = [rule[:10] for rule in client.command("EVENTS", "LIST")]  # Later fields are new.
     origin = seen["PEXPIRETIME string:expiring"]
     assert abs(origin - golden["FAR_FUTURE_MS"]) < 60_000
     for name, reply in seen.items():

@@ -139,7 +139,7 @@ def places(n):
     yield Form("GEOSEARCHSTORE out places FROMLONLAT 1 1 BYRADIUS 500 km")
 
 
-@family("""events|add,del,help,list xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex
+@family("""events|add,del,help,list,reset xack xackdel xadd xautoclaim xcfgset xclaim xdel xdelex
         xgroup|create,createconsumer,delconsumer,destroy,help,setid xidmprecord xinfo|consumers,groups,help,stream xlen
         xnack xpending xrange xread xreadgroup xrevrange xsetid xtrim""")
 def streams(n):

@@ -36,6 +36,7 @@ KINDS = {
     "disk-full": (UNAVAILABLE, READY),
     "disk-low": (DEGRADED, READY),
     "disk-stalled": (DEGRADED, READY),
+    "events-backlog": (WARNING, READY),
     "events-lost": (DEGRADED, READY),
     "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
@@ -279,14 +280,20 @@ def test_a_dead_archiver_is_reported_after_a_restart_too():
     await_healthy(node)
 
 
-def test_lost_events_are_reported():
+def test_lost_and_waiting_events_are_reported():
     node = lone_node()
-    ok(node.command("EVENTS", "ADD", "log", "PREFIX", "", "ON", "set", "MAXLEN", 10))
+    ok(node.command("EVENTS", "ADD", "log", "PREFIX", "key", "ON", "set", "MAXLEN", 10))
     assert node.command("SET", "log", "text") == node.command("SET", "key", 1) == "OK"
     assert "WRONGTYPE" in shown(node, "events-lost")["message"]
     ok(node.command("DEL", "log"))
-    ok(node.command("SET", "key", 2))
+    assert node.command("EVENTS", "RESET", "log") == 1
     await_healthy(node)
+    ok(node.command("XGROUP", "CREATE", "log", "group", 0, "MKSTREAM"))
+    for number in range(11):
+        ok(node.command("SET", "key", number))
+    assert "unacknowledged" in shown(node, "events-backlog")["message"]
+    ok(node.command("XGROUP", "DESTROY", "log", "group"))
+    ended(node, "events-backlog")
 
 
 def test_databases_that_cluster_mode_hides_are_reported():
