@@ -69,8 +69,8 @@ config::Rows SaveRows(SaveOptions& o) {
   };
 }
 
-std::optional<config::Conflict> FindPersistenceConflict(std::span<const config::Value> values) {
-  using config::Conflict;
+std::vector<config::Conflict> FindPersistenceConflicts(std::span<const config::Value> values) {
+  std::vector<config::Conflict> conflicts;
   const auto text = [values](std::string_view name) -> const std::string& {
     return values[config::IndexOf(name)].text;
   };
@@ -78,7 +78,7 @@ std::optional<config::Conflict> FindPersistenceConflict(std::span<const config::
   const std::string& name = text("dbfilename");
   if (!name.ends_with(".rdb") ||
       name.find_first_of(std::string_view("/\0", 2)) != std::string::npos)
-    return Conflict{"dbfilename", "must be a file name that ends in .rdb, and not a path"};
+    conflicts.push_back({"dbfilename", "must be a file name that ends in .rdb, and not a path"});
 
   const bool in_memory = text("storage.backend") == "memory";
   const bool encrypted = !text("storage.encryption-key-file").empty() ||
@@ -87,23 +87,24 @@ std::optional<config::Conflict> FindPersistenceConflict(std::span<const config::
     const std::vector<std::string>& words = values[config::IndexOf(option)].words;
     const bool saves = option == "save" ? !words.empty() : std::ranges::count(words, "save") != 0;
     if (saves && (in_memory || encrypted))
-      return Conflict{option, in_memory ? kNotInMemory : kNotEncrypted};
+      conflicts.push_back({option, in_memory ? kNotInMemory : kNotEncrypted});
   }
 
   const bool appends = text("appendonly") == "yes";
-  if (appends && in_memory) return Conflict{"appendonly", kNotInMemory};
+  if (appends && in_memory) conflicts.push_back({"appendonly", kNotInMemory});
   // The default of appendfsync is everysec, so that value is a request only with appendonly.
   const std::string& wanted = text("appendfsync");
   const std::string& actual = text("raft.fsync");
   if ((wanted == "always" && actual != "always") ||
       (wanted == "everysec" && actual == "no" && appends)) {
-    return Conflict{.option = "appendfsync",
-                    .reason = fmt::format("raft.fsync decides when writes are synced, and it is "
-                                          "{}; give both options the same value",
-                                          actual),
-                    .with = "appendonly"};
+    conflicts.push_back(
+        {.option = "appendfsync",
+         .reason = fmt::format("raft.fsync decides when writes are synced, and it is "
+                               "{}; give both options the same value",
+                               actual),
+         .with = "appendonly"});
   }
-  return std::nullopt;
+  return conflicts;
 }
 
 std::optional<uint64_t> ClusterOfRdbFile(const std::string& path) {

@@ -40,7 +40,7 @@ struct SaveOptions {
 config::Rows SaveRows(SaveOptions& o);
 // Checks the file name, and that Redis's persistence options promise nothing that Kiwi's own
 // options rule out. `values` has an element for each of config::Options().
-std::optional<config::Conflict> FindPersistenceConflict(std::span<const config::Value> values);
+std::vector<config::Conflict> FindPersistenceConflicts(std::span<const config::Value> values);
 
 // Returns the id of the Kiwi cluster that has saved this RDB file. Returns nullopt if the file is
 // unreadable or comes from another program.

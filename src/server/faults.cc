@@ -274,14 +274,14 @@ config::Rows FaultRows(FaultOptions& o) {
   };
 }
 
-std::optional<config::Conflict> FindConflict(const FaultOptions& options) {
+std::vector<config::Conflict> FindConflicts(const FaultOptions& options) {
+  std::vector<config::Conflict> conflicts;
   constexpr const char* kReason = "needs fault.enabled yes";
-  if (options.enabled) return std::nullopt;
-  if (!options.boot_id.empty()) return config::Conflict{"fault.boot-id", kReason};
-  if (options.poison) return config::Conflict{"fault.poison", kReason};
-  if (options.file_layer == "yes")
-    return config::Conflict{"fault.file-layer", kReason, "auto or no"};
-  return std::nullopt;
+  if (options.enabled) return conflicts;
+  if (!options.boot_id.empty()) conflicts.push_back({"fault.boot-id", kReason});
+  if (options.poison) conflicts.push_back({"fault.poison", kReason});
+  if (options.file_layer == "yes") conflicts.push_back({"fault.file-layer", kReason, "auto or no"});
+  return conflicts;
 }
 
 }  // namespace kiwi::server

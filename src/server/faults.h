@@ -4,7 +4,6 @@
 
 #include <map>
 #include <memory>
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -29,7 +28,7 @@ struct FaultOptions {
 };
 
 config::Rows FaultRows(FaultOptions& o);
-std::optional<config::Conflict> FindConflict(const FaultOptions& options);
+std::vector<config::Conflict> FindConflicts(const FaultOptions& options);
 
 struct FaultOrder {
   std::string kind;  // In lower case.

@@ -34,23 +34,24 @@ using config::Conflict;
 
 // --- conflicts between features ---
 
-std::optional<Conflict> FindPortConflict(const net::ListenerOptions& clients, int tls_port,
-                                         const membership::MemberOptions& member) {
+std::vector<Conflict> FindPortConflicts(const net::ListenerOptions& clients, int tls_port,
+                                        const membership::MemberOptions& member) {
+  std::vector<Conflict> conflicts;
   const auto overlaps = [&member](std::string_view address) {
     if (address.starts_with('-')) address.remove_prefix(1);
     return address == member.bind || IsWildcardAddress(address);
   };
   if (member.port != 0 && (member.port == clients.port || member.port == tls_port) &&
       (IsWildcardAddress(member.bind) || std::ranges::any_of(clients.bind, overlaps))) {
-    return Conflict{"raft.port", "clients connect to this port at the same address",
-                    "a port other than those for clients"};
+    conflicts.push_back({"raft.port", "clients connect to this port at the same address",
+                         "a port other than those for clients"});
   }
   const bool tcp = clients.port != 0 || tls_port != 0;
   if (!tcp && clients.unix_socket.empty())
-    return Conflict{"port", "without a TCP port or a unixsocket no client could connect"};
+    conflicts.push_back({"port", "without a TCP port or a unixsocket no client could connect"});
   if (tcp && clients.bind.empty())
-    return Conflict{"bind", "names no address to listen on; to turn TCP off, set port to 0"};
-  return std::nullopt;
+    conflicts.push_back({"bind", "names no address to listen on; to turn TCP off, set port to 0"});
+  return conflicts;
 }
 
 std::vector<Conflict> FindTlsConflicts(std::span<const config::Value> values) {
@@ -455,16 +456,18 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
       !error.empty())
     conflicts.push_back(
         {"maxmemory-evict-databases", std::move(error), "lower numbers", "databases"});
-  std::ranges::move(FindTlsConflicts(values), std::back_inserter(conflicts));
-  for (const std::optional<Conflict>& conflict : {
-           raft::FindConflict(read(raft::TimeoutRows)),
-           FindPortConflict(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
-           backup::FindPersistenceConflict(values),
-           connection::FindConflict(read(connection::PriorityRows)),
-           FindConflict(read(ServiceRows)),
-           acl::FindConflict(read(acl::UserRows)),
-           FindConflict(read(FaultRows)),
+  for (const std::vector<Conflict>& found : {
+           FindTlsConflicts(values),
+           raft::FindConflicts(read(raft::TimeoutRows)),
+           FindPortConflicts(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
+           backup::FindPersistenceConflicts(values),
+           connection::FindConflicts(read(connection::PriorityRows)),
+           FindConflicts(read(FaultRows)),
        }) {
+    std::ranges::copy(found, std::back_inserter(conflicts));
+  }
+  for (const std::optional<Conflict>& conflict :
+       {FindConflict(read(ServiceRows)), acl::FindConflict(read(acl::UserRows))}) {
     if (conflict) conflicts.push_back(*conflict);
   }
   return conflicts;

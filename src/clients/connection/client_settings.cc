@@ -147,25 +147,26 @@ config::Rows PriorityRows(PriorityOptions& o) {
   };
 }
 
-std::optional<config::Conflict> FindConflict(const PriorityOptions& options) {
+std::vector<config::Conflict> FindConflicts(const PriorityOptions& options) {
+  std::vector<config::Conflict> conflicts;
   for (const auto& [option, names] :
        {std::pair("runtime.priority.high-commands", &options.high_commands),
         std::pair("runtime.priority.low-commands", &options.low_commands)}) {
     for (const std::string& name : *names) {
       if (commands::CommandTable::Get().FindByName(name) == nullptr)
-        return config::Conflict{option, "there is no command '" + name + "'"};
+        conflicts.push_back({option, "there is no command '" + name + "'"});
     }
   }
   // The user names are not checked for existence, because the users may be created later.
   constexpr std::string_view kUsers = "runtime.priority.user-priorities";
   if (options.users.size() % 2 != 0)
-    return config::Conflict{kUsers, "needs pairs of a user's name and a priority"};
+    conflicts.push_back({kUsers, "needs pairs of a user's name and a priority"});
   for (size_t i = 1; i < options.users.size(); i += 2) {
     if (PriorityNamed(options.users[i])) continue;
-    return config::Conflict{
-        kUsers, fmt::format("the priority {} is not high, normal or low", options.users[i])};
+    conflicts.push_back(
+        {kUsers, fmt::format("the priority {} is not high, normal or low", options.users[i])});
   }
-  return std::nullopt;
+  return conflicts;
 }
 
 }  // namespace kiwi::connection

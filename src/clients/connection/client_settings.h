@@ -8,7 +8,6 @@
 #include <cstdint>
 #include <functional>
 #include <map>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -49,7 +48,7 @@ struct PriorityOptions {
 };
 
 config::Rows PriorityRows(PriorityOptions& o);
-std::optional<config::Conflict> FindConflict(const PriorityOptions& options);
+std::vector<config::Conflict> FindConflicts(const PriorityOptions& options);
 
 // The class is thread-safe.
 class ClientSettings {
@@ -78,7 +77,7 @@ class ClientSettings {
     return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
   }
 
-  // Applies the options, which must have passed FindConflict.
+  // Applies the options, which must have passed FindConflicts.
   void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
   // Returns the index of this ACL user's priority table, to be passed to DefaultPriority.
   size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <iterator>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -117,74 +118,83 @@ std::optional<uint64_t> NumberInHost(std::string_view pattern, std::string_view 
 
 // --- conflicts ---
 
-std::optional<Conflict> FindPatternConflict(const MemberOptions& o) {
+std::vector<Conflict> FindPatternConflicts(const MemberOptions& o) {
+  std::vector<Conflict> conflicts;
   constexpr std::string_view kPattern = "raft.host-pattern";
   if (o.host_pattern.empty() != o.size_file.empty()) {
-    return Conflict{"raft.size-file", "works only together with raft.host-pattern",
-                    "both options or neither", kPattern};
+    conflicts.push_back({"raft.size-file", "works only together with raft.host-pattern",
+                         "both options or neither", kPattern});
   }
-  if (o.host_pattern.empty()) return std::nullopt;
+  if (o.host_pattern.empty()) return conflicts;
   if (!o.initial_members.empty() || !o.join.empty() || o.id != 1) {
-    return Conflict{kPattern, "replaces raft.node-id, raft.initial-members and raft.join",
-                    "either this line or those"};
+    conflicts.push_back({kPattern, "replaces raft.node-id, raft.initial-members and raft.join",
+                         "either this line or those"});
   }
   if (o.port == 0) {
-    return Conflict{"raft.port", "raft.host-pattern needs it, so that the other nodes can connect",
-                    "a port from 1 to 65535", kPattern};
+    conflicts.push_back({"raft.port",
+                         "raft.host-pattern needs it, so that the other nodes can connect",
+                         "a port from 1 to 65535", kPattern});
   }
   if (o.voters_max != 0 && o.voters_max < 3) {
-    return Conflict{"raft.replication-factor",
-                    "the first three nodes of raft.host-pattern all vote",
-                    "0 (every node votes), or at least 3", kPattern};
+    conflicts.push_back({"raft.replication-factor",
+                         "the first three nodes of raft.host-pattern all vote",
+                         "0 (every node votes), or at least 3", kPattern});
   }
-  if (NumberInHost(o.host_pattern, o.announce_host)) return std::nullopt;
-  return Conflict{"raft.announce-host", "does not fit raft.host-pattern",
-                  "the pattern with this node's number in place of *", kPattern};
+  if (NumberInHost(o.host_pattern, o.announce_host)) return conflicts;
+  conflicts.push_back({"raft.announce-host", "does not fit raft.host-pattern",
+                       "the pattern with this node's number in place of *", kPattern});
+  return conflicts;
 }
 
-std::optional<Conflict> FindMembersConflict(const MemberOptions& o) {
+std::vector<Conflict> FindMembersConflicts(const MemberOptions& o) {
+  std::vector<Conflict> conflicts;
   constexpr std::string_view kMembers = "raft.initial-members";
   const auto members = ParseMembers(o.initial_members);
   std::string error =
       members.ok() ? FindMembersError(*members, o.id) : std::string(members.status().message());
   if (!error.empty()) {
-    return Conflict{kMembers, std::move(error),
-                    "id@host:port,id@host:port,… with one or at least three members; ids above 0, "
-                    "ids and addresses distinct"};
+    conflicts.push_back(
+        {kMembers, std::move(error),
+         "id@host:port,id@host:port,… with one or at least three members; ids above 0, "
+         "ids and addresses distinct"});
   }
   if (o.voters_max == 2) {
-    return Conflict{"raft.replication-factor",
-                    "two voters tolerate no failure: without either of them there is no majority",
-                    "0, 1 or at least 3"};
+    conflicts.push_back(
+        {"raft.replication-factor",
+         "two voters tolerate no failure: without either of them there is no majority",
+         "0, 1 or at least 3"});
+  } else if (members.ok() && o.voters_max != 0 && members->size() > o.voters_max) {
+    conflicts.push_back(
+        {"raft.replication-factor",
+         fmt::format("raft.initial-members names {} nodes, all of which vote", members->size()),
+         fmt::format("0 (every node votes), or at least {}", members->size()), kMembers});
   }
-  if (o.voters_max != 0 && members->size() > o.voters_max) {
-    return Conflict{
-        "raft.replication-factor",
-        fmt::format("raft.initial-members names {} nodes, all of which vote", members->size()),
-        fmt::format("0 (every node votes), or at least {}", members->size()), kMembers};
-  }
-  if (members->empty() || o.port != 0) return std::nullopt;
-  return Conflict{"raft.port", "raft.initial-members needs it, so that the other nodes can connect",
-                  "a port from 1 to 65535", kMembers};
+  if ((members.ok() && members->empty()) || o.port != 0) return conflicts;
+  conflicts.push_back({"raft.port",
+                       "raft.initial-members needs it, so that the other nodes can connect",
+                       "a port from 1 to 65535", kMembers});
+  return conflicts;
 }
 
-std::optional<Conflict> FindJoinConflict(const MemberOptions& o) {
+std::vector<Conflict> FindJoinConflicts(const MemberOptions& o) {
+  std::vector<Conflict> conflicts;
   constexpr std::string_view kJoin = "raft.join";
-  if (o.join.empty()) return std::nullopt;
+  if (o.join.empty()) return conflicts;
   if (const auto contacts = ParseList(o.join, &ParseContact); !contacts.ok()) {
-    return Conflict{kJoin, std::string(contacts.status().message()),
-                    "host:port,host:port,… of members of the cluster, with their raft.port"};
+    conflicts.push_back({kJoin, std::string(contacts.status().message()),
+                         "host:port,host:port,… of members of the cluster, with their raft.port"});
   }
   if (!o.initial_members.empty()) {
-    return Conflict{kJoin, "lists this node's peers, as raft.initial-members does",
-                    "one of the two lines", "raft.initial-members"};
+    conflicts.push_back({kJoin, "lists this node's peers, as raft.initial-members does",
+                         "one of the two lines", "raft.initial-members"});
   }
   if (o.bootstrap == "yes")
-    return Conflict{"raft.bootstrap", "a node with raft.join cannot bootstrap a cluster", "no",
-                    kJoin};
-  if (o.port != 0) return std::nullopt;
-  return Conflict{"raft.port", "raft.join needs it, so that the other members can connect",
-                  "a port from 1 to 65535", kJoin};
+    conflicts.push_back(
+        {"raft.bootstrap", "a node with raft.join cannot bootstrap a cluster", "no", kJoin});
+  if (o.port != 0) return conflicts;
+  conflicts.push_back({"raft.port", "raft.join needs it, so that the other members can connect",
+                       "a port from 1 to 65535", kJoin});
+  return conflicts;
 }
 
 // Requires a long raft.secret if other machines can reach the Raft port. An attacker who records a
@@ -445,9 +455,8 @@ std::vector<Conflict> FindConflicts(const MemberOptions& o) {
     conflicts.push_back(
         {option, "is not an address at which others can reach this node", kHostAllowed});
   }
-  for (const auto find : {FindPatternConflict, FindMembersConflict, FindJoinConflict}) {
-    if (auto conflict = find(o)) conflicts.push_back(*std::move(conflict));
-  }
+  for (const auto find : {FindPatternConflicts, FindMembersConflicts, FindJoinConflicts})
+    std::ranges::move(find(o), std::back_inserter(conflicts));
   if (ParseMembers(o.initial_members).ok() && AnnouncedHost(o).empty()) {
     conflicts.push_back(
         {"raft.announce-host",

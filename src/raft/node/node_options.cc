@@ -88,22 +88,24 @@ config::Rows TimeoutRows(Timeouts& o) {
   };
 }
 
-std::optional<config::Conflict> FindConflict(const Timeouts& timeouts) {
+std::vector<config::Conflict> FindConflicts(const Timeouts& timeouts) {
+  std::vector<config::Conflict> conflicts;
   const auto [heartbeat, min, max] = timeouts;
   if (min < 2 * heartbeat) {
-    return config::Conflict{
-        "raft.election-timeout-min-ms",
-        fmt::format("must be at least two heartbeats (raft.heartbeat-ms {})", heartbeat),
-        fmt::format("at least {}", 2 * heartbeat), "raft.heartbeat-ms"};
+    conflicts.push_back(
+        {"raft.election-timeout-min-ms",
+         fmt::format("must be at least two heartbeats (raft.heartbeat-ms {})", heartbeat),
+         fmt::format("at least {}", 2 * heartbeat), "raft.heartbeat-ms"});
   }
   // Require a range of election timeouts. If all nodes used the same timeout, they would split the
   // vote again and again.
-  if (max == 0 || max >= min + heartbeat) return std::nullopt;
-  return config::Conflict{
-      "raft.election-timeout-max-ms",
-      fmt::format("must be at least one heartbeat above raft.election-timeout-min-ms, which is {}",
-                  min),
-      fmt::format("0, or at least {}", min + heartbeat), "raft.election-timeout-min-ms"};
+  if (max == 0 || max >= min + heartbeat) return conflicts;
+  conflicts.push_back(
+      {"raft.election-timeout-max-ms",
+       fmt::format("must be at least one heartbeat above raft.election-timeout-min-ms, which is {}",
+                   min),
+       fmt::format("0, or at least {}", min + heartbeat), "raft.election-timeout-min-ms"});
+  return conflicts;
 }
 
 void SetTicks(const Timeouts& timeouts, CoreOptions* core) {

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
-#include <optional>
+#include <vector>
 
 #include "config/option.h"
 #include "raft/core/core.h"
@@ -89,7 +89,7 @@ struct Timeouts {
 };
 
 config::Rows TimeoutRows(Timeouts& o);
-std::optional<config::Conflict> FindConflict(const Timeouts& timeouts);
+std::vector<config::Conflict> FindConflicts(const Timeouts& timeouts);
 // Chooses the length of a tick, and converts the timeouts.
 void SetTicks(const Timeouts& timeouts, CoreOptions* core);
 

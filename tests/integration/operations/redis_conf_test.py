@@ -74,6 +74,27 @@ def test_one_run_names_all_errors(tmp_path, flags):
     assert [part for part in expected if part not in done.stdout] == [], done.stdout
 
 
+def test_one_run_names_all_conflicts_within_a_group():
+    done = run("--check-config", "-", input="""
+        port 7000
+        raft.port 7000
+        raft.bind *
+        bind ""
+        raft.heartbeat-ms 500
+        raft.election-timeout-min-ms 600
+        raft.election-timeout-max-ms 700
+        raft.initial-members nonsense
+        raft.replication-factor 2
+        storage.backend memory
+        save 1 1
+        appendonly yes
+        runtime.priority.low-commands one two
+        """)
+    expected = ("clients connect to this port", "names no address", "two heartbeats", "one heartbeat above",
+                "initial-members = nonsense", "two voters", "save = 1 1", "appendonly = yes", "'one'", "'two'")
+    assert [part for part in expected if part not in done.stdout] == [], done.stdout
+
+
 def test_systemd_hears_of_the_start_and_the_stop(tmp_path, monkeypatch):
     name = f"kiwi-test-{os.getpid()}"
     monkeypatch.setenv("NOTIFY_SOCKET", "@" + name)
