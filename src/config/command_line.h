@@ -18,6 +18,7 @@ namespace kiwi::config {
 struct Override {
   std::string name;                // Without the dashes.
   std::vector<std::string> words;  // The arguments up to the next one that begins with --.
+  std::string variable = {};       // The environment variable that holds the flag, if any.
 };
 
 // The name of the special Override that holds the text read from standard input. That text is

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <iterator>
 
+#include "config/container.h"
 #include "config/rewrite.h"
 #include "storage/fs/filesystem.h"
 
@@ -60,9 +61,16 @@ std::unique_ptr<Config> Config::LoadDespiteErrors(const std::string& file,
   const Result<std::string> text = ReadMainFile(file);
   errors->Add(text.status());
   if (!text.ok()) return nullptr;
-  const Environment environment = ReadEnvironment();
-  std::unique_ptr<Config> config =
-      ReadSources(*text, file, overrides, environment.variables, errors);
+  Environment environment = ReadEnvironment();
+  std::vector<Override> flags(overrides.begin(), overrides.end());
+  const auto read = [&] { return ReadSources(*text, file, flags, environment.variables, errors); };
+  std::unique_ptr<Config> config = read();
+  if (config->GetNumber("runtime.container") != 0) {
+    errors->Add(AddContainerFlags(&flags));
+    errors->Add(CheckContainerFiles(file));
+    errors->Add(AddContainerPassword(*read(), &environment));
+    config = read();
+  }
   std::ranges::copy(environment.warnings, std::back_inserter(config->warnings_));
   for (size_t option = 0; option < Options().size(); ++option) {
     if (HasFileOption(Options()[option])) errors->Add(config->ReadSecretFile(option));
@@ -165,6 +173,11 @@ std::string Config::Where(std::string_view name) const {
 std::optional<Value> Config::Configured(std::string_view name) const {
   MutexLock lock(mu_);
   return configured_[IndexOf(name)];
+}
+
+bool Config::IsExplicit(std::string_view name) const {
+  MutexLock lock(mu_);
+  return !places_[IndexOf(name)].empty();
 }
 
 Value Config::At(size_t option) const {

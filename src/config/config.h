@@ -87,6 +87,8 @@ class Config {
   // start or, after a Rewrite, would give it at the next start. Returns nullopt if none sets it,
   // unless other options change its default (DerivedDefault).
   std::optional<Value> Configured(std::string_view name) const;
+  // Returns true if the file, the environment or the command line has set the option at the start.
+  bool IsExplicit(std::string_view name) const;
 
   // Registers `listener` to be called once for each Set that includes any of `names`.
   void OnChange(std::initializer_list<std::string_view> names, Listener listener);

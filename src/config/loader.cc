@@ -292,7 +292,8 @@ Status Loader::ReadOverrides(std::span<const Override> overrides) {
 }
 
 Status Loader::ReadOverride(const Override& given) {
-  const std::string place(kCommandLine);
+  const std::string place =
+      given.variable.empty() ? std::string(kCommandLine) : "environment variable " + given.variable;
   const std::string name = AsciiLower(given.name);
   const std::string words = fmt::to_string(fmt::join(given.words, " "));
   if (name == kStandardInput) return ReadText(words, "standard input");
@@ -311,23 +312,26 @@ Status Loader::ReadOverride(const Override& given) {
 }
 
 Status Loader::ReadVariables(std::span<const Variable> variables) {
-  for (const auto& [option, text] : variables) {
+  for (const Variable& variable : variables) {
+    const size_t option = variable.option;
     if (Options()[option].type == OptionType::kLines) {
-      std::istringstream lines(text);
+      std::istringstream lines(variable.text);
       for (std::string line; std::getline(lines >> std::ws, line);) {
-        errors_.Add(ReadVariable(option, line));
+        errors_.Add(ReadVariable(variable, line));
       }
-    } else if (places_[option] != kCommandLine) {
-      errors_.Add(ReadVariable(option, text));
+    } else if (places_[option] != kCommandLine || !variable.name.empty()) {
+      errors_.Add(ReadVariable(variable, variable.text));
       from_environment_.push_back(option);
     }
   }
   return errors_.status();
 }
 
-Status Loader::ReadVariable(size_t option, const std::string& text) {
+Status Loader::ReadVariable(const Variable& variable, const std::string& text) {
+  const size_t option = variable.option;
   const OptionSpec& row = Options()[option];
-  const std::string place = "environment variable " + VariableName(option);
+  const std::string place =
+      "environment variable " + (variable.name.empty() ? VariableName(option) : variable.name);
   auto value = HasFileOption(row) ? ParseSecret(row, text)
                                   : ParseArguments(row, std::span(&text, 1), values_[option]);
   if (!value.ok()) {
@@ -404,8 +408,12 @@ std::vector<Value> Loader::Values() const {
   const auto configured = [this](std::string_view name) { return !places_[IndexOf(name)].empty(); };
   for (const DerivedDefault& derived : DeriveDefaults(values, configured)) {
     const size_t i = IndexOf(derived.option);
-    if (places_[i].empty())
-      values[i] = ParseValueText(Options()[i], derived.text, /*verbatim=*/true, values[i]).value();
+    if (!places_[i].empty()) continue;
+    // A derived default yields to any option with which it would conflict.
+    const size_t conflicts = FindConflicts(values).size();
+    Value plain = values[i];
+    values[i] = ParseValueText(Options()[i], derived.text, /*verbatim=*/true, plain).value();
+    if (FindConflicts(values).size() > conflicts) values[i] = std::move(plain);
   }
   return values;
 }

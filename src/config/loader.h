@@ -36,11 +36,14 @@ class ErrorList {
 struct Variable {
   size_t option = 0;
   std::string text;  // Never empty.
+  // Set only for another image's variable (container.h), which also replaces an empty flag.
+  std::string name = {};
 };
 
 struct Environment {
-  std::vector<Variable> variables;    // In the order of Options().
-  std::vector<std::string> warnings;  // Log lines about variables that name no option.
+  std::vector<Variable> variables;  // In the order of Options().
+  std::vector<std::string>
+      warnings;  // Log lines about variables that are ignored, or may surprise.
 };
 
 // Reads this process's environment variables, and hides the secret ones from the process list.
@@ -87,7 +90,7 @@ class Loader {
   void ReadRedisConf(std::string_view text, const std::string& path);
   Status ReadDirective(const Directive& directive, const std::string& path);
   Status ReadOverride(const Override& given);
-  Status ReadVariable(size_t option, const std::string& text);
+  Status ReadVariable(const Variable& variable, const std::string& text);
   Status Include(std::span<const std::string> arguments, const std::string& where);
   Status IncludeFile(const std::string& path);
   // Notes that the option's value was refused, and returns `message` as an error.

@@ -47,7 +47,8 @@ class TableBuilder {
 // Returns true if a file, the environment or the command line sets the option.
 using IsConfigured = FunctionRef<bool(std::string_view option)>;
 
-// Replaces the table's default of an option that no source sets. `text` must be a valid value.
+// Replaces the table's default of an option that no source sets, unless that would cause a
+// conflict. `text` must be a valid value.
 struct DerivedDefault {
   std::string_view option;
   std::string text;

@@ -205,7 +205,7 @@ config::Rows ServiceRows(ServiceOptions& o) {
       Bool("runtime.container", &o.container, "no", 0,
            "Use the defaults of the images of Redis and Valkey: bind is all addresses, and dir is "
            "the working directory. A node without raft.port also has their save points, and no "
-           "protected-mode. Kiwi's image sets this."),
+           "protected-mode. REDIS_ARGS and REDIS_PASSWORD apply. Kiwi's image sets this."),
       Enum("runtime.supervised", &o.supervised, "no", "no|upstart|systemd|auto", kRedis,
            "With any value but no, notify systemd when the server is ready and when it stops "
            "(Type=notify), if NOTIFY_SOCKET is set."),

@@ -16,7 +16,7 @@ namespace kiwi::server {
 struct ServiceOptions {
   int64_t shutdown_timeout_s = 0;
   bool daemonize = false;
-  bool container = false;  // Only changes defaults (derived_defaults.h).
+  bool container = false;  // See derived_defaults.h and config/container.h.
   bool supervised = false;
   std::string pid_file;
   std::string socket_group;

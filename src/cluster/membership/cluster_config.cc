@@ -22,6 +22,8 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
+constexpr std::string_view kGrowthLimitOption = "storage.apply-growth-limit";
+
 // Records this build's feature level in the membership of a node without peers. In a larger
 // cluster, members announce their levels instead (cluster/membership/address_book.h).
 void RecordFeatureLevel(raft::Node& node) {
@@ -72,14 +74,16 @@ Status CheckOutsideTransaction() {
 struct NodeSettings {
   KeyspaceOptions at_start;
   KeyspaceOptions now;
+  bool derives_growth_limit = false;
 };
 
 // NodeSettings as sent to peers. The fields come from commands::EncodeSettings.
 struct SettingsAnnouncement {
   std::string at_start;
   std::string now;
+  bool derives_growth_limit = false;  // Version 0.11 skips it.
 
-  static auto Fields(auto& a) { return std::tie(a.at_start, a.now); }
+  static auto Fields(auto& a) { return std::tie(a.at_start, a.now, a.derives_growth_limit); }
 };
 
 std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
@@ -88,7 +92,7 @@ std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
   const auto at_start = commands::DecodeSettings(announcement->at_start);
   const auto now = commands::DecodeSettings(announcement->now);
   if (!at_start || !now) return std::nullopt;
-  return NodeSettings{*at_start, *now};
+  return NodeSettings{*at_start, *now, announcement->derives_growth_limit};
 }
 
 }  // namespace
@@ -103,6 +107,20 @@ struct ClusterConfig::SettingsView {
   // Has nullopt for a voter that is not connected.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
 
+  // If all voters derive the limit from their containers, gives them that of the smallest one.
+  void AgreeOnGrowthLimit() {
+    int64_t least = 0;  // A large container derives 0.
+    for (const auto& [id, settings] : voters) {
+      if (!settings || !settings->derives_growth_limit) return;
+      const int64_t own = settings->at_start.apply_growth_limit;
+      if (own != 0 && (least == 0 || own < least)) least = own;
+    }
+    configured.apply_growth_limit = least;
+    for (auto& [id, settings] : voters) {
+      if (settings)
+        settings->at_start.apply_growth_limit = settings->now.apply_growth_limit = least;
+    }
+  }
   bool AwaitsFeatureLevel() const { return RequiredFeatureLevel(configured) > feature_level; }
   // Two nodes agree on how to evict only if they protect the same databases.
   bool Agrees(const KeyspaceOptions& other, const Setting& setting) const {
@@ -259,9 +277,9 @@ void ClusterConfig::ApplyUsers() {
 void ClusterConfig::Maintain() {
   configured_users_.ReleaseIfReplicated();
   if (exchange_ != nullptr) {
-    exchange_->Announce(
-        Encode(SettingsAnnouncement{commands::EncodeSettings(started_with_),
-                                    commands::EncodeSettings(ReadConfiguredSettings())}));
+    exchange_->Announce(Encode(SettingsAnnouncement{
+        commands::EncodeSettings(started_with_), commands::EncodeSettings(ReadConfiguredSettings()),
+        !config_.IsExplicit(kGrowthLimitOption)}));
   }
   if (step_ == Step::kCompare && !users_compared_) CompareUsers();
   if (users_compared_) MaintainSettings();
@@ -346,9 +364,12 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
   std::map<raft::NodeId, std::string> received;
   if (exchange_ != nullptr) received = exchange_->received();
   for (const raft::NodeId id : membership.voters) {
-    view.voters[id] = id == engine_.node().id() ? NodeSettings{started_with_, view.configured}
-                                                : DecodeAnnouncement(received[id]);
+    view.voters[id] =
+        id == engine_.node().id()
+            ? NodeSettings{started_with_, view.configured, !config_.IsExplicit(kGrowthLimitOption)}
+            : DecodeAnnouncement(received[id]);
   }
+  if (view.agreed && !config_.IsExplicit(kGrowthLimitOption)) view.AgreeOnGrowthLimit();
   return view;
 }
 
@@ -366,9 +387,14 @@ std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
   const auto consider = [&](const Setting& setting) {
     const int64_t value = view.configured.*setting.value;
     if (value == agreed.*setting.value || !view.Disagreeing(setting).empty()) return;
+    // A derived default yields to a CONFIG SET.
+    const bool derived = setting.value == &KeyspaceOptions::apply_growth_limit ||
+                         config_.Configured(setting.name).has_value();
+    const bool yields = derived && !config_.IsExplicit(setting.name) &&
+                        view.in_force.*setting.value != agreed.*setting.value;
     // A value that CONFIG REWRITE has saved is only recorded. It was in force already, and writing
     // it again could undo a later CONFIG SET.
-    if (value != view.in_force.*setting.value && view.AllStartedWithIt(setting)) {
+    if (!yields && value != view.in_force.*setting.value && view.AllStartedWithIt(setting)) {
       if (refused_) return;
       write.insert(write.end(), {std::string(setting.name), std::to_string(value)});
     }
@@ -455,6 +481,8 @@ std::string ClusterConfig::Describe(const SettingsView& view) const {
   for (const Setting& setting : keyspace::kSettings) {
     const int64_t value = view.configured.*setting.value;
     if (value == view.in_force.*setting.value) continue;
+    if (setting.value == &KeyspaceOptions::apply_growth_limit && !config_.IsExplicit(setting.name))
+      continue;
     const bool is_new = view.decides && view.agreed && value != (*view.agreed).*setting.value;
     if (!is_new && !config_.Configured(setting.name)) continue;
     std::string clause =

@@ -7,6 +7,8 @@
 //   it differs from the one on which the voters last agreed, which the keyspace records. So a
 //   restart with an unchanged file does not undo a CONFIG SET. The rule also holds for a single
 //   node. In a sharded cluster, the voters of the first shard decide (docs/decisions/077).
+// - A derived default never replaces the value of a CONFIG SET. The default of apply-growth-limit
+//   is that of the voter with the smallest container.
 // - While one configured setting needs a higher feature level, all new values wait for that level.
 // - Only commands change the users. If members applied the users in their files, starting one with
 //   an old file would revive revoked users. A node without peers does apply its users at every
