@@ -120,7 +120,7 @@ class Evictor {
   // evicted. Does not block on a net loop, and does nothing while another thread evicts. Call
   // Node::Kick afterwards.
   bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
-  // Returns true if waiting cannot make room for `bytes` after an eviction with this `outcome`.
+  // Returns true if waiting cannot free `bytes` after an eviction with this `outcome`.
   // `changes` is Keyspace::changes() from before that eviction.
   bool IsHopeless(const Outcome& outcome, uint64_t bytes, uint64_t changes) const;
 

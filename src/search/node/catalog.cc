@@ -194,25 +194,27 @@ void Catalog::FreeDropped() {
   for (const std::shared_ptr<Index>& index : dropped) index->FreeDiscarded();
 }
 
-bool Catalog::MayEvict() const {
+uint64_t Catalog::EvictionLimit() const {
   using keyspace::KeyspaceOptions;
-  return keyspace_.Get(&KeyspaceOptions::maxmemory) != 0 &&
-         static_cast<keyspace::EvictionPolicy>(keyspace_.Get(&KeyspaceOptions::maxmemory_policy)) !=
-             keyspace::EvictionPolicy::kNoEviction;
+  const auto policy =
+      static_cast<keyspace::EvictionPolicy>(keyspace_.Get(&KeyspaceOptions::maxmemory_policy));
+  if (policy == keyspace::EvictionPolicy::kNoEviction) return 0;
+  return static_cast<uint64_t>(keyspace_.Get(&KeyspaceOptions::maxmemory));
 }
 
 void Catalog::ChargeMemory() {
   MutexLock lock(mu_);
   uint64_t bytes = definition_bytes_;
   uint64_t settling_bytes = 0;
-  uint64_t spared_bytes = 0;  // An attempt to rebuild a failed index must not make writes fail.
+  uint64_t exempt_bytes = 0;
+  const uint64_t evicts_at = EvictionLimit();
   for (const std::shared_ptr<Index>& index : *enabled_) {
-    const bool spared = index->failed() && !MayEvict();
-    (spared ? spared_bytes : index->settling() ? settling_bytes : bytes) += index->bytes();
+    // The rebuild of a failed index must neither make writes fail, nor repeat a futile eviction.
+    const bool exempt = index->failed() && (evicts_at == 0 || evicts_at == index->futile_limit());
+    (exempt ? exempt_bytes : index->settling() ? settling_bytes : bytes) += index->bytes();
   }
-  bytes_ = bytes + settling_bytes + spared_bytes;
-  // An index that had its place before the rebuild evicts nothing while it is larger than it will
-  // be.
+  bytes_ = bytes + settling_bytes + exempt_bytes;
+  // The rebuild after a restart evicts nothing, because its merges will shrink the index again.
   if (const auto limit =
           static_cast<uint64_t>(keyspace_.Get(&keyspace::KeyspaceOptions::maxmemory));
       limit != 0)

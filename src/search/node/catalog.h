@@ -66,10 +66,10 @@ class Catalog {
   void FreeDropped() KIWI_EXCLUDES(mu_);
   // Tells the keyspace how much memory the indexes and their definitions take.
   void ChargeMemory() KIWI_EXCLUDES(mu_);
-  // Returns that memory as of the last ChargeMemory, including the rebuilds that it has spared.
+  // Returns that memory as of the last ChargeMemory, including the rebuilds that are not charged.
   uint64_t bytes() const { return bytes_; }
-  // Returns true if charging memory can make room for it.
-  bool MayEvict() const;
+  // Returns maxmemory if its policy evicts keys, and otherwise 0.
+  uint64_t EvictionLimit() const;
   Backlog& backlog() { return backlog_; }
   const std::string& crash_path() const { return crash_path_; }
 

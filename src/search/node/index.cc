@@ -96,7 +96,6 @@ Index::Index(std::string name, std::shared_ptr<const Schema> schema, uint64_t ch
 
 bool Index::Queue(uint16_t slot, std::string_view key) {
   MutexLock lock(mu_);
-  changed_since_failure_ = true;
   for (Watch* const watch : watches_) {
     if (watch->keys_ && !watch->room_.TryGrow(QueuedBytes(key))) watch->keys_.reset();
     if (watch->keys_) watch->keys_->emplace_back(key);
@@ -125,7 +124,6 @@ void Index::Enqueue(std::string_view key) {
 
 void Index::Restart() {
   MutexLock lock(mu_);
-  changed_since_failure_ = true;
   Discard();
 }
 
@@ -307,14 +305,14 @@ void Index::NoteRejected(const Work& work) {
   }
 }
 
-void Index::Fail(Status fault) {
+void Index::Fail(Status fault, uint64_t futile_limit) {
   {
     MutexLock lock(mu_);
     if (dropped_) return;
     Discard();
     fault_ = std::move(fault);
     failed_ = true;
-    changed_since_failure_ = false;
+    futile_limit_ = futile_limit;
     settling_ = false;
   }
   FreeDiscarded();
@@ -326,11 +324,6 @@ void Index::Recover() {
   if (!built_ || !failed_.exchange(false)) return;
   fault_ = {};
   KIWI_LOG(kInfo, "a search index has recovered index=\"{}\"", Printable(name_, 256));
-}
-
-bool Index::changed_since_failure() const {
-  MutexLock lock(mu_);
-  return changed_since_failure_;
 }
 
 void Index::SetFault(Status fault) {

@@ -209,12 +209,13 @@ class Index {
       KIWI_EXCLUDES(edit_mu_, mu_);
   // Sets the error for the queries of an index that is never built.
   void SetFault(Status fault) KIWI_EXCLUDES(mu_);
-  // Frees the view and the queue. Queries get `fault` until Recover.
-  void Fail(Status fault) KIWI_EXCLUDES(mu_);
+  // Frees the view and the queue. Queries get `fault` until Recover. `futile_limit` is the
+  // maxmemory under which eviction has not helped, or 0.
+  void Fail(Status fault, uint64_t futile_limit) KIWI_EXCLUDES(mu_);
   // Ends a failure, if the index has been built again.
   void Recover() KIWI_EXCLUDES(mu_);
   bool failed() const { return failed_; }  // False once the index is dropped.
-  bool changed_since_failure() const KIWI_EXCLUDES(mu_);
+  uint64_t futile_limit() const { return futile_limit_; }
   bool built() const { return built_; }
   // Frees the views that Restart and Drop have discarded, which takes too long for the applier.
   void FreeDiscarded() KIWI_EXCLUDES(mu_);
@@ -270,7 +271,6 @@ class Index {
   std::map<std::string, int64_t, std::less<>> rejected_ KIWI_GUARDED_BY(mu_);   // See Work.
   std::set<std::pair<int64_t, std::string_view>> rejected_by_time_ KIWI_GUARDED_BY(mu_);
   ScanPosition scan_ KIWI_GUARDED_BY(mu_);
-  bool changed_since_failure_ KIWI_GUARDED_BY(mu_) = false;
   bool dropped_ KIWI_GUARDED_BY(mu_) = false;
   Cause cause_ KIWI_GUARDED_BY(mu_) = Cause::kCreated;
   uint64_t version_ KIWI_GUARDED_BY(mu_) = 0;
@@ -282,6 +282,7 @@ class Index {
   std::atomic<uint64_t> epoch_{0};
   std::atomic<bool> built_{false};
   std::atomic<bool> failed_{false};
+  std::atomic<uint64_t> futile_limit_{0};
   std::atomic<size_t> bytes_{0};
   std::atomic<size_t> rejected_bytes_{0};
   std::atomic<int64_t> published_ns_{0};

@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <string_view>
 #include <utility>
-#include <vector>
 
 #include "base/clock.h"
 #include "base/log.h"
@@ -32,7 +31,6 @@ void MemoryGuard::Review(std::shared_ptr<const Indexes> indexes) {
   std::erase_if(waits_, [](const auto& wait) { return wait.first->epoch() != wait.second.epoch; });
   std::erase_if(failures_, [](const auto& failure) { return !failure.first->failed(); });
   indexes_ = std::move(indexes);
-  FailOverdue();
   RetryOne();
 }
 
@@ -55,18 +53,14 @@ bool MemoryGuard::MayScan(Index& index) {
   const auto wait = waits_.find(&index);
   if (!MayIndex(index) || (wait != waits_.end() && wait->second.limit == Limit::kAccount))
     return false;
-  // An index that had its place before a restart evicts nothing, so waiting would not help it.
-  const bool had_place = !index.failed() && index.state().cause != Index::Cause::kCreated;
-  const bool fits = had_place || BuildFitsMaxmemory(0);
-  fits ? EndWait(index, Limit::kMaxmemory) : NoteWait(index, Limit::kMaxmemory, 0);
-  return fits;
+  // The rebuild after a restart evicts nothing, so waiting would not help it.
+  const bool restarted = !index.failed() && index.state().cause != Index::Cause::kCreated;
+  return NoteAttempt(index, Limit::kMaxmemory, 0, restarted || BuildFitsMaxmemory(0));
 }
 
 bool MemoryGuard::Reserve(Index& index, uint64_t bytes, memory::Reservation* room) {
   const uint64_t wanted = bytes == 0 ? 0 : std::max(bytes, kLastingReservationBytesMin);
-  const bool fits = room->TryResize(wanted);
-  fits ? EndWait(index, Limit::kAccount) : NoteWait(index, Limit::kAccount, wanted);
-  return fits;
+  return NoteAttempt(index, Limit::kAccount, wanted, room->TryResize(wanted));
 }
 
 void MemoryGuard::CheckGrowth(Index& index) {
@@ -91,39 +85,32 @@ bool MemoryGuard::BuildFitsMaxmemory(uint64_t added_bytes) const {
          keyspace_.memory_bytes() + catalog_.bytes() + added_bytes <= limit + limit / 4;
 }
 
-void MemoryGuard::NoteWait(Index& index, Limit limit, uint64_t wanted_bytes) {
+bool MemoryGuard::NoteAttempt(Index& index, Limit limit, uint64_t wanted_bytes, bool fits) {
+  const auto known = waits_.find(&index);
+  if (fits) {
+    if (known != waits_.end() && known->second.limit == limit) waits_.erase(known);
+    return true;
+  }
   // Read the epoch first: Review must notice a drop before it releases the index.
   const uint64_t epoch = index.epoch();
-  if (index.state().dropped) return;
+  if (index.state().dropped) return false;
   const int64_t now_ns = SystemClock().MonotonicNs();
-  const auto known = waits_.find(&index);
   // The account rounds reservations up, and keeps a part from large ones. The queues stay both
   // allocated and reserved meanwhile.
-  const bool passing = limit == Limit::kAccount &&
-                       (wanted_bytes + 2 * catalog_.backlog().bytes) / 4 * 5 <= LastingRoomBytes();
-  const int64_t since_ns = known == waits_.end() || passing ? now_ns : known->second.since_ns;
+  const bool transient =
+      limit == Limit::kAccount &&
+      (wanted_bytes + 2 * catalog_.backlog().bytes) / 4 * 5 <= LastingRoomBytes();
+  // The largest indexes fail first, because the others may fit afterwards.
+  const auto is_larger = [&](const auto& other) {
+    return other.first != &index && other.second.tried_ns != other.second.since_ns &&
+           (other.first->bytes() + other.second.wanted_bytes) / 2 > index.bytes() + wanted_bytes;
+  };
+  const bool waits_anew =
+      known == waits_.end() || transient || std::ranges::any_of(waits_, is_larger);
+  const int64_t since_ns = waits_anew ? now_ns : known->second.since_ns;
   waits_.insert_or_assign(&index, Wait{limit, epoch, wanted_bytes, since_ns, now_ns});
-}
-
-void MemoryGuard::EndWait(Index& index, Limit limit) {
-  const auto wait = waits_.find(&index);
-  if (wait != waits_.end() && wait->second.limit == limit) waits_.erase(wait);
-}
-
-// Only the largest indexes fail. The others wait anew, because they may fit afterwards.
-void MemoryGuard::FailOverdue() {
-  uint64_t largest = 0;
-  for (const auto& [index, wait] : waits_) {
-    if (wait.tried_ns != wait.since_ns)
-      largest = std::max(largest, index->bytes() + wait.wanted_bytes);
-  }
-  std::vector<std::pair<Index*, Wait>> victims;
-  for (auto& [index, wait] : waits_) {
-    if (wait.tried_ns - wait.since_ns < kShortageNsMax) continue;
-    if (index->bytes() + wait.wanted_bytes >= largest / 2) victims.emplace_back(index, wait);
-    wait.since_ns = wait.tried_ns;
-  }
-  for (const auto& [index, wait] : victims) Fail(*index, wait.limit, wait.wanted_bytes);
+  if (now_ns - since_ns >= kShortageNsMax) Fail(index, limit, wanted_bytes);
+  return false;
 }
 
 void MemoryGuard::Fail(Index& index, Limit limit, uint64_t wanted_bytes) {
@@ -142,7 +129,8 @@ void MemoryGuard::Fail(Index& index, Limit limit, uint64_t wanted_bytes) {
              Printable(index.name(), 256), failure.needed_bytes + wanted_bytes, why);
   }
   index.Fail({StatusCode::kNoSpace,
-              fmt::format("OOM the index {} does not fit into {}", index.name(), why)});
+              fmt::format("OOM the index {} does not fit into {}", index.name(), why)},
+             failure.count > 1 ? catalog_.EvictionLimit() : 0);
   catalog_.ChargeMemory();
 }
 
@@ -153,9 +141,7 @@ void MemoryGuard::RetryOne() {
     const bool has_room = BuildFitsMaxmemory(failure.needed_bytes) &&
                           (failure.needed_bytes + failure.wanted_bytes) / 4 * 5 <=
                               memory::Account::OfProcess().Available();
-    // Even without more room, it may fit with other documents, or after merges or evictions.
-    if (!has_room && !index->changed_since_failure() && failure.count > 1 && !catalog_.MayEvict())
-      continue;
+    // Even without more free memory, the index may fit after its documents have changed.
     const int64_t pause_ns =
         (kRebuildPauseNs << failure.count) / (has_room ? kRebuildSpeedupWithRoom : 1);
     if (SystemClock().MonotonicNs() - failure.at_ns < pause_ns) continue;

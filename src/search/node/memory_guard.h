@@ -6,7 +6,8 @@
 // it grows to half above maxmemory, because one small write can grow many indexes by megabytes.
 //
 // A failed index has no segments and no queue, and its queries get an error until it is complete
-// again. Failed indexes are rebuilt one at a time, so that they do not displace each other.
+// again. Failed indexes are rebuilt one at a time, so that they do not displace each other. In a
+// cache, only the first rebuild evicts keys, and then one more after each change of maxmemory.
 #pragma once
 
 #include <cstdint>
@@ -27,19 +28,21 @@ class MemoryGuard {
   MemoryGuard(const keyspace::Keyspace* keyspace, Catalog* catalog)
       : keyspace_(*keyspace), catalog_(*catalog) {}
 
-  // Begins a round on `indexes`: fails those that have waited too long, and retries a failed one.
+  // Begins a round on `indexes`: retries a failed one if that is due.
   void Review(std::shared_ptr<const Indexes> indexes);
   // Returns true if Review has work left, even if no key changes.
   bool pending() const { return !waits_.empty() || !failures_.empty(); }
   // Returns true if queued keys wait for a reservation.
   bool IsStarved() const;
 
+  // MayScan, Reserve and CheckGrowth may fail the index.
+  //
   // MayIndex and MayScan return false if this round must skip the index's queue, or its build.
   bool MayIndex(Index& index) const;
   bool MayScan(Index& index);
   // Resizes *room for a segment of the index. After false, the caller must postpone the documents.
   [[nodiscard]] bool Reserve(Index& index, uint64_t bytes, memory::Reservation* room);
-  // Call this after the index has grown. It may fail the index.
+  // Call this after the index has grown.
   void CheckGrowth(Index& index);
   // Fails an index whose own build has filled the queues, as it would do again after a restart.
   void FailForQueue(Index& index);
@@ -63,9 +66,8 @@ class MemoryGuard {
 
   uint64_t maxmemory() const;
   bool BuildFitsMaxmemory(uint64_t added_bytes) const;
-  void NoteWait(Index& index, Limit limit, uint64_t wanted_bytes);
-  void EndWait(Index& index, Limit limit);
-  void FailOverdue();
+  // Ends or prolongs the index's wait for `limit`, and returns `fits`.
+  bool NoteAttempt(Index& index, Limit limit, uint64_t wanted_bytes, bool fits);
   void Fail(Index& index, Limit limit, uint64_t wanted_bytes);
   void RetryOne();
 

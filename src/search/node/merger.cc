@@ -30,7 +30,7 @@ size_t MergeWeight(const Part& part) {
 }
 
 // Reserves for work that can wait, if that takes at most `percent` of the available memory.
-bool TryReserveSpare(uint64_t bytes, uint64_t percent, memory::Reservation* room) {
+bool TryReserveShare(uint64_t bytes, uint64_t percent, memory::Reservation* room) {
   return bytes <= memory::Account::OfProcess().Available() / 100 * percent &&
          room->TryResize(bytes);
 }
@@ -119,6 +119,7 @@ bool Merger::Merge(Index& index, size_t bytes_max) {
   memory::Reservation room(memory::Use::kIndexer);
   View sources;
   size_t bytes = 0;
+  bool refused = false;
   for (bytes_max = std::min(bytes_max, MergeBytesMax(idle));; bytes_max = bytes / 2) {
     sources = ChooseMerge(parts, bytes_max, idle);
     bytes = 0;
@@ -128,11 +129,12 @@ bool Merger::Merge(Index& index, size_t bytes_max) {
       // The weight is too low if the live documents are the large ones.
       needed += MergeWeight(part) + part.segment->memory_bytes();
     }
-    if (bytes <= kSmallMergeBytes ? room.TryResize(needed) : TryReserveSpare(needed, 75, &room))
+    if (bytes <= kSmallMergeBytes ? room.TryResize(needed) : TryReserveShare(needed, 75, &room))
       break;
+    refused = true;
   }
   parts.clear();
-  if (sources.empty() && index.settling() && merging_.empty() && index.state().built) {
+  if (sources.empty() && !refused && index.settling() && merging_.empty() && index.state().built) {
     index.NoteSettled();
     catalog_.ChargeMemory();
   }
@@ -164,7 +166,7 @@ bool Merger::BuildGraphs(Index& index) {
   for (const std::shared_ptr<const View> view = index.view(); const Part& part : *view) {
     const size_t bytes = MissingGraphBytes(index, part);
     // The memory is both allocated and reserved for minutes, so the account counts it twice.
-    if (bytes == 0 || !TryReserveSpare(bytes, 40, &room)) continue;
+    if (bytes == 0 || !TryReserveShare(bytes, 40, &room)) continue;
     segment = part.segment;
     break;
   }

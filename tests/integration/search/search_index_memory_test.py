@@ -72,6 +72,24 @@ def test_a_small_write_cannot_grow_an_index_far_beyond_maxmemory(start_node, rem
     await_recovery(node)
 
 
+@pytest.mark.suite("limits")
+def test_a_cache_stops_evicting_for_an_index_that_never_fits(start_node):
+    def await_attempt():
+        indexed = figure(node, "search_indexed_documents")
+        wait_until("a rebuild has failed", lambda: figure(node, "search_indexed_documents") > indexed and
+                   figure(node, "search_used_memory_indexes") == 0)
+
+    node = start_node({"maxmemory": MB, "maxmemory-policy": "volatile-random"})
+    for n in range(20):
+        ok(node.command("HSET", n, "t", "x" * 10_000 + str(n)))
+    ok(node.command("FT.CREATE", "i", *copies(20, "TAG")))
+    wait_condition(node, "index-failed")
+    await_attempt()
+    wait_until("writes succeed", lambda: node.command("SET", "cached", 1, "EX", 1000) == "OK")
+    await_attempt()
+    assert node.command("EXISTS", "cached") == 1
+
+
 def test_postponed_documents_are_indexed_once(node, client):
     ok(client.command("FT.CREATE", "i", "SCHEMA", "t", "TAG"))
     for tag in ("old", "new"):
