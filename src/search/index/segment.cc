@@ -473,24 +473,45 @@ size_t ShrinkFieldIndex(FieldIndex& index) {
          ShrinkVector(index.floats);
 }
 
-// Estimates the peak of the memory that a FieldBuilder takes for one value.
-size_t BuildBytesOfValue(const Field& field, std::string_view value) {
-  constexpr size_t kEntryBytes = 96;  // For a term with one occurrence, or for a number.
-  size_t entries = 1;
-  size_t copies = 2;
-  if (field.type == FieldType::kTag) {
-    entries += static_cast<size_t>(std::ranges::count(value, field.separator));
-    copies = 6;
-  } else if (field.type == FieldType::kText) {
-    bool in_word = false;
-    for (const char c : value) {
-      const bool was_in_word = std::exchange(in_word, IsWordByte(c) || c == '\\');
-      entries += was_in_word && !in_word ? 1 : 0;
+// Estimates the peak of the memory that the FieldBuilders take for the values of one document.
+class BuildEstimator {
+ public:
+  explicit BuildEstimator(size_t bytes) : recent_(bytes < kLargeBytes ? 0 : bytes / 32) {}
+
+  size_t BytesOf(const Field& field, size_t position, std::string_view value) {
+    const bool is_text = field.type == FieldType::kText;
+    if (!is_text && field.type != FieldType::kTag) return kEntryBytes + 2 * value.size();
+    // Most fields keep the whole value as their sort key.
+    size_t bytes = kRepetitionBytes + (HasCutSortKeys(field) ? 0 : 3 * value.size());
+    const auto in_term = [&](char c) {
+      return is_text ? IsWordByte(c) || c == '\\' : c != field.separator || c == '\0';
+    };
+    for (size_t begin = 0, end = 0; begin < value.size(); begin = ++end) {
+      while (end < value.size() && in_term(value[end]))
+        end += is_text && value[end] == '\\' ? 2 : 1;
+      const std::string_view term = value.substr(begin, end - begin);
+      if (is_text && term.empty()) continue;
+      bytes += Repeats(position, term) ? kRepetitionBytes
+                                       : kEntryBytes + (is_text ? 4 : 3) * term.size();
     }
-    copies = field.sortable ? 7 : 4;
+    return bytes;
   }
-  return entries * kEntryBytes + copies * value.size();
-}
+
+ private:
+  static constexpr size_t kEntryBytes = 96;  // For a term with one occurrence, or for a number.
+  static constexpr size_t kRepetitionBytes = 32;
+  static constexpr size_t kLargeBytes = 64 << 10;  // Smaller documents are not worth the hashing.
+
+  // May miss a repetition, which only raises the estimate.
+  bool Repeats(size_t position, std::string_view term) {
+    if (recent_.empty()) return false;
+    static const uint64_t seed = EntropySeed();
+    const uint64_t hash = Hash64(term, seed) + position;
+    return std::exchange(recent_[hash % recent_.size()], hash) == hash;
+  }
+
+  std::vector<uint64_t> recent_;  // A direct-mapped cache of the terms' hashes.
+};
 
 }  // namespace
 
@@ -545,8 +566,9 @@ size_t Segment::BuildBytes(const Schema& schema, std::span<const Document> docum
                                          documents.size() * sizeof(double));
   for (const Document& document : documents) {
     bytes += sizeof(Document) + 2 * document.key.size();
+    BuildEstimator estimator(document.values.size());
     document.ForEachValue([&](size_t field, std::string_view value) {
-      bytes += BuildBytesOfValue(schema.fields[field], value);
+      bytes += estimator.BytesOf(schema.fields[field], field, value);
     });
   }
   return bytes;

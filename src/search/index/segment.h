@@ -43,8 +43,7 @@ class Segment {
   static Result<std::shared_ptr<const Segment>> Build(const Schema& schema,
                                                       std::span<const Document> documents,
                                                       StopCheck& stop);
-  // Estimates the peak of the memory that Build allocates, if all words and tags are distinct.
-  // Reads all values.
+  // Estimates the peak of the memory that Build allocates. Reads all values.
   static size_t BuildBytes(const Schema& schema, std::span<const Document> documents);
   // Returns a segment of all live documents, whose keys must be distinct. It may be empty. Needs
   // about twice the result's memory while it runs. Fails only if it is stopped.

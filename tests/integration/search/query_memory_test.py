@@ -145,7 +145,7 @@ def test_a_query_leaves_a_document_that_does_not_fit_to_the_indexer(start_node):
     ok(node.command("FT.CREATE", "i", "SCHEMA", *(word for n in range(100) for word in ("t", "AS", f"f{n}", "TAG"))))
     await_indexer(node)
     ok(node.command("FAULT.INJECT", "stalled-indexer"))
-    ok(node.command("HSET", "d:1", "t", "x," * 400))
+    ok(node.command("HSET", "d:1", "t", "x," * 1200))
     cap(node, "2mb")
     wait_until("the query is refused", lambda: "has caught up" in error_of(
         node.command("FT.SEARCH", "i", "*", "NOCONTENT", "TIMEOUT", 50)))

@@ -90,6 +90,15 @@ def test_a_cache_stops_evicting_for_an_index_that_never_fits(start_node):
     assert node.command("EXISTS", "cached") == 1
 
 
+def test_repeated_words_reserve_less_than_distinct_ones(start_node):
+    node = start_node({"runtime.memory-account-max": 8 * MB})
+    ok(node.command("FT.CREATE", "i", "SCHEMA", "t", "TEXT"))
+    for distinct, outcome in ((100, "search_documents"), (100_000, "mem_indexer_refusals")):
+        assert figure(node, outcome) == 0
+        ok(node.command("HSET", "k", "t", " ".join(f"w{n % distinct}" for n in range(100_000))))
+        wait_until(outcome, lambda: figure(node, outcome) > 0)
+
+
 def test_postponed_documents_are_indexed_once(node, client):
     ok(client.command("FT.CREATE", "i", "SCHEMA", "t", "TAG"))
     for tag in ("old", "new"):
@@ -136,7 +145,7 @@ HUGE_VECTOR = ("VECTOR", "HNSW", 10, "TYPE", "INT8", "DIM", 32768, "DISTANCE_MET
                "INITIAL_CAP", 1 << 40)
 AMPLIFIERS = {
     "tags": (copies(100, "TAG"), ("HSET", "k", "t", "x" * 80_000)),
-    "text": (copies(100, "TEXT"), ("HSET", "k", "t", "b " * 40_000)),
+    "text": (copies(100, "TEXT"), ("HSET", "k", "t", " ".join(map("{:x}".format, range(17_000))))),
     "vectors": (copies(60, *HUGE_VECTOR), ("HSET", "k", "t", "x" * 32768)),
     "paths": (("ON", "JSON", *copies(100, "TAG", field="$..t")), ("JSON.SET", "k", "$", '{"t":"%s"}' % ("x" * 80_000))),
     "keys": (copies(1, "TAG"), ("HSET", "k" * 7 * MB, "t", "x")),
