@@ -39,7 +39,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
   if (due && !FindMissing(directory)) {
     // All owners have replied, so slots have moved between their replies, or are moving still.
     if (deletes()) deleted_ = Covered();
-    DropReplies();
+    std::erase_if(shards_, [](const auto& entry) { return entry.second.reply.has_value(); });
     ++restarts_;
   }
 
@@ -54,6 +54,7 @@ std::vector<Gather::Call> Gather::Advance(int64_t now_ms, const shards::Director
     shard.leader = leader;
     shard.continues = false;
     request_.cursor = shard.cursor;
+    request_.reply_bytes_max = shard.reply_bytes_max;
     request_.timeout_ms = std::min(timeout_ms_, begin_ms_ + timeout_ms_ - now_ms);
     calls.push_back({info.id, shard.call, request_, request_.timeout_ms + kShardReplySlackMs});
   }
@@ -73,6 +74,16 @@ void Gather::OnReply(shards::ShardId shard_id, uint64_t id, Result<std::string> 
     return;
   }
   if (!reply->error.empty()) return Fail(reply->error);
+  // The transport copies a reply while it receives it.
+  if (!shard.reply_memory.TryResize(std::max<uint64_t>(2 * reply->withheld_bytes, bytes->size()))) {
+    shards_.clear();
+    return Fail(std::string(QueryLacksMemory().message()));
+  }
+  if (reply->withheld_bytes != 0) {
+    shard.reply_bytes_max = reply->withheld_bytes;
+    shard.continues = true;
+    return;
+  }
   shard.slots = shard.slots & reply->slots;
   if (deletes() && reply->cursor != 0) {
     shard.cursor = reply->cursor;
@@ -80,16 +91,7 @@ void Gather::OnReply(shards::ShardId shard_id, uint64_t id, Result<std::string> 
     if (restarts_ < kDeletionRestartsMax) begin_ms_ = now_ms;
     return;
   }
-  if (!replies_memory_.TryGrow(bytes->size())) {
-    DropReplies();
-    return Fail(std::string(QueryLacksMemory().message()));
-  }
   shard.reply = *std::move(bytes);
-}
-
-void Gather::DropReplies() {
-  std::erase_if(shards_, [](const auto& entry) { return entry.second.reply.has_value(); });
-  replies_memory_.Resize(0);
 }
 
 void Gather::Fail(std::string error) {

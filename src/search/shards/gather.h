@@ -61,10 +61,12 @@ class Gather {
     uint64_t call = 0;    // The id of the call in flight, or 0.
     uint64_t leader = 0;  // The node that was believed to lead when that call was sent.
     uint64_t cursor = 0;
-    bool continues = false;                          // The next step of a deletion is due at once.
+    bool continues = false;                          // The next call is due at once.
     shards::SlotSet slots = shards::SlotSet::All();  // Covered by all steps so far.
     std::optional<std::string> reply = {};
     std::string error = {};
+    uint64_t reply_bytes_max = 64 << 10;  // A larger reply is reserved before it is sent.
+    memory::Reservation reply_memory{memory::Use::kQueries};
   };
 
   bool deletes() const { return request_.kind == ShardRequest::Kind::kDelete; }
@@ -73,13 +75,11 @@ class Gather {
   // Returns a shard that has slots according to `directory`, and has not replied.
   std::optional<shards::ShardId> FindMissing(const shards::Directory& directory) const;
   void GiveUp(const shards::Directory& directory);
-  void DropReplies();
 
   ShardRequest request_;
   const int64_t timeout_ms_;
   const size_t request_bytes_;
   memory::Reservation request_memory_{memory::Use::kQueries};
-  memory::Reservation replies_memory_{memory::Use::kQueries};
   int64_t begin_ms_;
   int64_t next_attempt_ms_ = 0;
   runtime::Backoff backoff_{10ms, 200ms};

@@ -29,7 +29,7 @@ inline constexpr size_t kShardAnswerBytesMax = size_t{256} << 20;
 struct ShardRequest {
   // The numbers are part of the wire format.
   enum class Kind : uint8_t { kSearch = 0, kInfo = 1, kDelete = 2, kPlan = 3 };
-  // Caps TIMEOUT, because nobody notices if the client of a suspended command disconnects.
+  // Caps TIMEOUT, because a node that fails cannot cancel its queries.
   static constexpr int64_t kTimeoutMsMax = 60'000;
 
   size_t ArgumentBytes() const;  // Returns the memory of `args`.
@@ -40,7 +40,7 @@ struct ShardRequest {
   }
   static auto Fields(auto& r) {
     return std::tie(r.kind, r.index, r.definition, r.timeout_ms, r.priority, r.args, r.actor,
-                    r.cursor, r.notes_access, r.plan);
+                    r.cursor, r.notes_access, r.plan, r.id, r.reply_bytes_max);
   }
 
   Kind kind = Kind::kSearch;
@@ -53,12 +53,18 @@ struct ShardRequest {
   uint64_t cursor = 0;                 // For kDelete: 0, or the cursor of the previous reply.
   bool notes_access = true;            // See QueryOptions.
   PlanKind plan = PlanKind::kAggregate;
+  // Random, and equal in all requests of one command. It is 0 below kLevelOfVersion12, where a
+  // query cannot be cancelled, and `reply_bytes_max` does not apply.
+  uint64_t id = 0;
+  uint64_t reply_bytes_max = 0;  // The largest encoded reply that the caller accepts.
 };
 
 // A shard sends a status instead of this reply if a later attempt may succeed. kNotFound then means
 // that its definition of the index or of the user differs.
 struct ShardReply {
-  static auto Fields(auto& r) { return std::tie(r.slots, r.error, r.cursor, r.body); }
+  static auto Fields(auto& r) {
+    return std::tie(r.slots, r.error, r.cursor, r.body, r.withheld_bytes);
+  }
 
   shards::SlotSet slots = {};  // The slots whose keys the reply covers.
   std::string error = {};      // If set, the error for the client.
@@ -66,12 +72,18 @@ struct ShardReply {
   // The result of EncodeAnswer, or an encoded IndexInfo. For a plan, an encoded Table, or if it is
   // ranked, an encoded list with a result of EncodeAnswer for each search.
   std::string_view body = {};
+  // If not 0, the real reply has this size, which exceeds `reply_bytes_max`. The shard keeps it for
+  // a few seconds, so that a repeated request need not run again.
+  uint64_t withheld_bytes = 0;
 };
 
 // The reply is an encoded ShardReply. It stays encoded, because it may be too large to copy on the
 // transport's thread.
 inline constexpr rpc::Method<ShardRequest, std::string> kQueryShard{"search.query", 60s,
                                                                     rpc::kLeaderOnly | rpc::kBulk};
+// Ends the requests with this ShardRequest::id, and frees their withheld reply.
+inline constexpr rpc::Method<uint64_t> kCancelQuery{"search.cancel", 5s,
+                                                    rpc::kLeaderOnly | rpc::kBulk};
 // Any node of the cursor's shard answers.
 inline constexpr rpc::Method<CursorRequest, CursorPage> kReadShardCursor{"search.shard-cursor", 5s,
                                                                          rpc::kBulk};

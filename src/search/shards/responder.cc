@@ -1,5 +1,6 @@
 #include "search/shards/responder.h"
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <string_view>
@@ -29,6 +30,7 @@ namespace {
 constexpr size_t kShardJobsMax = 16'384;
 // An answer is copied as it is encoded, wrapped in its reply, and framed.
 constexpr size_t kAnswerCopies = 2;
+constexpr runtime::Duration kWithholdTime = 5s;
 
 shards::SlotSet SlotsWhere(FunctionRef<bool(uint16_t slot)> included) {
   shards::SlotSet slots;
@@ -57,7 +59,10 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
         reply_(std::move(reply)),
         patience_{.since_ns = owner->local_.clock->MonotonicNs()} {
     patience_.deadline_ns = patience_.since_ns + request_.timeout_ms * kNsPerMs;
+    patience_.abandoned = [this] { return cancelled_.load(); };
   }
+
+  void Cancel() { cancelled_ = true; }  // Any thread may call this.
 
   void Schedule() {
     if (!request_memory_.TryResize(request_.ArgumentBytes())) return Fail(QueryLacksMemory());
@@ -83,6 +88,8 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   void NoteSlots();
   // Replies, unless the slots have changed since NoteSlots.
   void Succeed(std::string_view body, uint64_t cursor);
+  // Sends an encoded reply, or only its size if the client's node must reserve memory first.
+  void Offer(std::string reply);
   void Fail(const Status& error) {
     Finish(Encode(ShardReply{.error = std::string(error.message())}));
   }
@@ -99,6 +106,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
   const rpc::Done<std::string> reply_;
   Patience patience_;
   memory::Reservation request_memory_{memory::Use::kQueries};
+  std::atomic<bool> cancelled_{false};
   bool fresh_ = false;
   bool clock_advanced_ = false;
   shards::SlotSet slots_;
@@ -107,6 +115,10 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
 
 void ShardResponder::Job::Run() {
   const request::RunningAt level(request_.priority);
+  if (cancelled_) return Fail(QueryTimedOut());
+  // A withheld reply has passed the following checks when it was made.
+  if (std::optional<Withheld> withheld = owner_.TakeWithheld(request_.id))
+    return Offer(std::move(withheld->reply));
   const request::RequestPath& path = *owner_.server_.path;
   if (!path.gate.open()) return Finish(Status(StatusCode::kBusy, path.gate.Error()));
   if (path.dispatcher.draining())
@@ -223,13 +235,21 @@ void ShardResponder::Job::NoteSlots() {
 void ShardResponder::Job::Succeed(std::string_view body, uint64_t cursor) {
   if (slots_version_ != 0 && slots_version_ != owner_.local_.keyspace->slots().version())
     return Finish(Status(StatusCode::kBusy, "its slots are migrating"));
-  Finish(Encode(ShardReply{.slots = slots_, .cursor = cursor, .body = body}));
+  Offer(Encode(ShardReply{.slots = slots_, .cursor = cursor, .body = body}));
+}
+
+void ShardResponder::Job::Offer(std::string reply) {
+  const uint64_t bytes = reply.size();
+  if (request_.id == 0 || bytes <= request_.reply_bytes_max) return Finish(std::move(reply));
+  owner_.Withhold(request_.id, std::move(reply));
+  Finish(Encode(ShardReply{.withheld_bytes = bytes}));
 }
 
 ShardResponder::ShardResponder(const shards::LocalShard& local, const commands::ServerView* server,
                                scheduler::PriorityChannel* channel)
     : local_(local), server_(*server), channel_(*channel) {
   local_.bus->Serve(kQueryShard, std::bind_front(&ShardResponder::OnRequest, this));
+  local_.bus->Serve(kCancelQuery, [this](uint64_t id) { Cancel(id); });
 }
 
 ShardResponder::~ShardResponder() = default;
@@ -239,9 +259,9 @@ void ShardResponder::OnRequest(ShardRequest request, const rpc::Done<std::string
   {
     MutexLock lock(mu_);
     if (jobs_.size() < kShardJobsMax) {
-      const auto self = jobs_.emplace(jobs_.end());
-      *self = std::make_unique<Job>(this, self, std::move(request), reply);
-      job = self->get();
+      const auto self = jobs_.emplace(request.id, nullptr);
+      self->second = std::make_unique<Job>(this, self, std::move(request), reply);
+      job = self->second.get();
     }
   }
   job != nullptr ? job->Schedule() : reply(Status(StatusCode::kBusy, "its leader is overloaded"));
@@ -250,6 +270,27 @@ void ShardResponder::OnRequest(ShardRequest request, const rpc::Done<std::string
 void ShardResponder::Remove(Jobs::iterator job) {
   MutexLock lock(mu_);
   jobs_.erase(job);
+}
+
+void ShardResponder::Cancel(uint64_t id) {
+  MutexLock lock(mu_);
+  for (auto [job, end] = jobs_.equal_range(id); job != end; ++job) job->second->Cancel();
+  withheld_.erase(id);
+}
+
+void ShardResponder::Withhold(uint64_t id, std::string reply) {
+  memory::Reservation reservation(memory::Use::kQueries);
+  reservation.Resize(reply.size());
+  MutexLock lock(mu_);
+  withheld_.insert_or_assign(id, Withheld{std::move(reply), std::move(reservation)});
+  local_.runtime()->In(kWithholdTime, [this, id] { TakeWithheld(id); });
+}
+
+std::optional<ShardResponder::Withheld> ShardResponder::TakeWithheld(uint64_t id) {
+  MutexLock lock(mu_);
+  auto entry = withheld_.extract(id);
+  if (entry.empty()) return std::nullopt;
+  return std::move(entry.mapped());
 }
 
 }  // namespace kiwi::search

@@ -9,10 +9,13 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/random.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
 #include "commands/core/detached.h"
 #include "commands/core/session_view.h"
+#include "keyspace/feature_level.h"
+#include "raft/node/node.h"
 #include "search/node/replies.h"
 #include "search/node/service.h"
 
@@ -129,6 +132,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     ctx.reply.Error("ERR with shards, a transaction or script cannot query an index");
     return std::nullopt;
   }
+  if (local_.node->feature_level() >= keyspace::kLevelOfVersion12) request.id = EntropySeed();
   auto call = std::static_pointer_cast<Call>(ctx.detached->state);
   // A reply from the last suspension may still be arriving.
   std::optional<MutexLock> lock(std::in_place, mu_);
@@ -162,6 +166,7 @@ void ShardedSearch::Advance(const CallRef& call) {
   const std::shared_ptr<const shards::ShardState> state = local_.store->state();
   std::vector<Gather::Call> sends;
   std::function<void(Status)> resume;
+  uint64_t failed_id = 0;
   {
     MutexLock lock(mu_);
     if (!call->resume) return;
@@ -172,6 +177,7 @@ void ShardedSearch::Advance(const CallRef& call) {
       return local_.router->LeaderOf(shard).value_or(shards::NodeInfo()).id;
     });
     local_.runtime()->Cancel(call->timer);
+    if (gather.outcome() && !gather.outcome()->ok()) failed_id = gather.request().id;
     if (gather.outcome() || gather.TakeMismatch()) {
       resume = std::exchange(call->resume, nullptr);
     } else {
@@ -192,6 +198,10 @@ void ShardedSearch::Advance(const CallRef& call) {
     };
     local_.router->Call(send.shard, kQueryShard.Within(send.timeout_ms * 1ms), send.request,
                         std::move(on_reply));
+  }
+  if (failed_id != 0) {
+    for (const shards::ShardInfo& shard : state->directory.shards)
+      local_.router->Call(shard.id, kCancelQuery, failed_id, [](const Result<rpc::Nothing>&) {});
   }
   if (resume) resume({});
 }

@@ -68,7 +68,7 @@ def test_waiting_queries_get_their_turn(node, client, word):
     assert clients_stat(client, "blocked") == 0
 
 
-def test_slow_queries_hold_up_no_shard(start_shards, word, slow):
+def test_slow_queries_hold_up_no_shard_and_end_with_their_clients(start_shards, word, slow):
     # Shards cap TIMEOUT at a minute, and under a sanitizer each query works for up to a second before it needs a
     # permit. A node has a permit for each core.
     count = min(CLIENTS, os.cpu_count() + 14) if is_sanitized() else CLIENTS
@@ -81,6 +81,9 @@ def test_slow_queries_hold_up_no_shard(start_shards, word, slow):
             assert client.command("EVAL", "return 1", 0) == 1
             assert first.command("FT.SEARCH", "i", "@n:[1 1]", "NOCONTENT") == [1, b"d:{a}1"]
             assert any(map(unanswered, waiters))
+            ok(first.command("CLIENT", "KILL", "TYPE", "normal"))
+            wait_until("the other shard has ended the queries", lambda: info(client)["mem_queries_reserved"] == "0",
+                       seconds=40)  # Before their TIMEOUT.
 
 
 @pytest.mark.parametrize("limit", [("maxmemory-clients", "4mb"), ("client-output-buffer-limit", "normal 4mb 0 0")])

@@ -7,6 +7,7 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.ctl import ctl, recover, succeeded
+from testing.paths import is_sanitized
 from testing.resp import RespError, as_dict, error_of, info, ok, unanswered
 from testing.shards import SLOTS, Shards, await_migration, key_slot, migrate_command
 from testing.wait import join_all, wait_until
@@ -295,6 +296,20 @@ def test_an_answer_above_the_output_limit_closes_the_connection(start_shards):
         assert client.command("FT.SEARCH", "docs", "*")[0] == 50
         with pytest.raises(ConnectionError):
             client.command("FT.SEARCH", "docs", "*", "LIMIT", 0, 50)
+
+
+def test_a_large_answer_is_reserved_before_it_is_sent(start_shards):
+    shards = start_filled(start_shards, 0)
+    first, second = shards.leader(0), shards.leader(1)
+    padding = b"x" * (16 << 20)
+    ok(second.command("HSET", "doc:{a}", "padding", padding))
+    ok(first.command("CONFIG", "SET", "runtime.memory-account-max", "4mb"))
+    peak = first.peak_bytes()
+    assert error_of(first.command("FT.SEARCH", "docs", "*", "TIMEOUT", 50_000)).startswith("OOM")
+    assert first.peak_bytes() - peak < len(padding) or is_sanitized()
+    wait_until("the answer is freed", lambda: info(second)["mem_queries_reserved"] == "0")
+    ok(first.command("CONFIG", "SET", "runtime.memory-account-max", 0))
+    assert first.command("FT.SEARCH", "docs", "*", "TIMEOUT", 50_000) == [1, b"doc:{a}", [b"padding", padding]]
 
 
 def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
