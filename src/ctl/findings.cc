@@ -40,7 +40,8 @@ std::string ProblemOf(const Value& entry, const Value* own) {
   if (!conditions.empty() && conditions.front().severity == Severity::kUnavailable)
     return conditions.front().message;
   if ((*own)["restartable"].text == "no") return "it would fail to start again; see its conditions";
-  return health::If((*own)["ready"].text == "no", "it does not count toward the quorum yet");
+  return health::If((*own)["ready"].text == "no",
+                    "it does not count toward the quorum yet, or lacks a search index");
 }
 
 // Returns true if clients can write through the node, provided that its leader commits.

@@ -80,17 +80,25 @@ void AwaitDefinitions(const Context& ctx) {
     shards->AwaitDefinitions();
 }
 
+// Returns false, after replying, if this node or another that answers lacks the memory.
+bool ReserveDefinition(Context& ctx, std::string_view text, memory::Reservation* room) {
+  const uint64_t bytes =
+      std::max(search::DefinitionBytes(text), search::kLastingReservationBytesMin);
+  auto* const shards = ShardsOf(ctx);
+  const bool fits = (shards != nullptr ? shards->FitsAllNodes(bytes)
+                                       : ctx.server->search->FitsOtherMembers(bytes)) &&
+                    room->TryResize(bytes);
+  if (!fits) ctx.reply.Error("OOM a node has too little free memory for the definition");
+  return fits;
+}
+
 // Runs kIndexCommand, and replies with its result.
 void ChangeDefinition(Context& ctx, const std::vector<std::string>& change) {
   const std::vector<std::string_view> args(change.begin(), change.end());
   memory::Reservation room(memory::Use::kDefinitions);
   // Only a detached call may be refused here. Any other is being applied.
-  if (const bool adds = args.size() > 2 && !args[2].empty();
-      adds && ctx.detached != nullptr &&
-      !room.TryResize(
-          std::max(search::DefinitionBytes(args[2]), search::kLastingReservationBytesMin))) {
-    return ctx.reply.Error(memory::kNoRoomError);
-  }
+  const bool adds = args.size() > 2 && !args[2].empty();
+  if (adds && ctx.detached != nullptr && !ReserveDefinition(ctx, args[2], &room)) return;
   if (ctx.detached != nullptr)
     return void(ctx.reply.buffer() += ctx.server->keyspace->Write(0, args));
   if (ctx.keyspace.slots().sharded())
@@ -480,6 +488,7 @@ Cost CostOfDefinition(const Command& command, Args args, const keyspace::Db& db)
   Cost cost = CostOfSearch(command, args, db);
   if (db.access().feature_level < keyspace::kLevelOfVersion12) return cost;
   cost.growth = static_cast<int64_t>(search::DefinitionBytes(args));
+  cost.work += cost.growth;
   cost.target = args[1];
   return cost;
 }
@@ -514,7 +523,7 @@ constexpr CommandSpec kSearchCommands[] = {
          {"index SCHEMA ADD (field [AS name] (TAG | NUMERIC | GEO | TEXT | VECTOR) [option...])...",
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Adds fields to a search index, and builds it again."},
-         kDefinitionTraits),
+         {.growth = GrowthOfDefinition, .detached = true, .cost = CostOfDefinition}),
     Spec("ft.config", FtConfig, -3, kReadOnly | kAllStripes, kNoKeys,
          {"GET (option | *)", "8.0.0", "O(1)", "Returns the defaults and limits of queries."},
          kQueryTraits),

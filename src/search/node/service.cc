@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/memory_account.h"
 #include "base/text.h"
 #include "commands/shared_state.h"
 #include "search/aggregate/rows.h"
@@ -27,9 +28,14 @@ constexpr health::Kind kIndexBuilding = {"index-building", Severity::kDegraded, 
 // Its message is the error of the queries, which names the remedy for its cause.
 constexpr health::Kind kIndexFailed = {"index-failed", Severity::kDegraded, health::kNoEffect,
                                        "FT.DROPINDEX drops an index and keeps its keys"};
+constexpr health::Kind kIndexMissing = {"index-missing", Severity::kDegraded, health::kUnready,
+                                        "remove the cause that index-failed names"};
+
+// Returns the number of a member's indexes that cannot answer queries.
+constexpr rpc::Method<rpc::Nothing, uint64_t> kCountUnusable{"search.unusable", 5s};
 
 // Describes the first build whose cause is, or is not, Cause::kLoading. A failed index has
-// none, because it fails on all nodes alike, and must not make them all unready.
+// none, because it may fail on all nodes, and must not make them all unready.
 std::string DescribeBuild(const Indexes& indexes, bool loading) {
   for (const std::shared_ptr<Index>& index : indexes) {
     const Index::State state = index->state();
@@ -45,16 +51,25 @@ std::string DescribeBuild(const Indexes& indexes, bool loading) {
 
 }  // namespace
 
+bool DefinitionFits(uint64_t bytes) {
+  return memory::Reservation(memory::Use::kDefinitions).TryResize(bytes);
+}
+
 Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
                  request::Admission* admission, peers::PeerCalls* peers, runtime::Runtime* runtime,
                  const std::string& data_dir)
     : keyspace_(*keyspace),
       access_(*access),
       admission_(*admission),
+      peers_(*peers),
+      runtime_(*runtime),
       catalog_(keyspace, data_dir + "/" + kCrashFileName),
       merger_(keyspace, &catalog_, runtime),
       indexer_(keyspace, &catalog_, &merger_, runtime),
       cursors_(peers, runtime) {
+  peers_.Serve(kDefinitionFits, &DefinitionFits, peers_.service());
+  peers_.Serve(
+      kCountUnusable, [this] { return CountFailed(/*or_building=*/true); }, peers_.service());
   // A shutdown ends all waits. Running queries get another second.
   runtime->OnStop(runtime::Phase::kBeforeDrain, [this] {
     stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
@@ -76,6 +91,12 @@ void Service::Tick() {
   for (const std::shared_ptr<Index>& index : *indexes) index->ResumeAll();
   cursors_.DropIdle();
   permits_.Tick(stop_ns_ == INT64_MAX ? SystemClock().MonotonicNs() : INT64_MAX);
+}
+
+bool Service::FitsOtherMembers(uint64_t bytes) {
+  peers::Round<bool> round = peers_.CallAll(kDefinitionFits, bytes);
+  return !round.ended.Wait(runtime_.Never(runtime_.stopping())).ok() ||
+         std::ranges::all_of(round.outcome->replies, [](const auto& fits) { return fits.second; });
 }
 
 // --- the applier ---
@@ -223,11 +244,38 @@ void Service::Await(Index& index, uint64_t version, const Patience& patience,
 
 // --- health and statistics ---
 
+uint64_t Service::CountFailed(bool or_building) const {
+  uint64_t count = catalog_.disabled().ok() ? 0 : 1;
+  for (const auto indexes = catalog_.enabled(); const std::shared_ptr<Index>& index : *indexes)
+    count += index->failed() || (or_building && !index->built()) ? 1 : 0;
+  return count;
+}
+
+// Only a minority can be worse than a majority, so a load balancer never loses most of its nodes.
+bool Service::IsWorseThanMajority(bool loading) {
+  const uint64_t failed = CountFailed(/*or_building=*/false);
+  if (failed == 0) {
+    poll_.reset();
+    // Without this presumption, a rolling restart could go on before the first replies arrive.
+    worse_than_majority_ = loading;
+    return false;
+  }
+  if (poll_) {
+    if (!poll_->ended.ready()) return worse_than_majority_;
+    const peers::Outcome<uint64_t>& others = *poll_->outcome;
+    const auto better = std::ranges::count_if(
+        others.replies, [failed](const auto& reply) { return reply.second < failed; });
+    worse_than_majority_ = 2 * better > 1 + std::ssize(others.replies) + std::ssize(others.silent);
+  }
+  poll_ = peers_.CallAll(kCountUnusable);
+  return worse_than_majority_;
+}
+
 void Service::CheckConditions(health::ConditionList& out) {
   // Never set it again: after a loss of quorum, an FT.CREATE would make all nodes unready at once.
   if (out.found().ready()) catching_up_ = false;
   const std::shared_ptr<const Indexes> indexes = catalog_.enabled();
-  out.Check(kIndexLoading, DescribeBuild(*indexes, /*loading=*/true));
+  const bool loading = out.Check(kIndexLoading, DescribeBuild(*indexes, /*loading=*/true));
   out.Check(kIndexBuilding, DescribeBuild(*indexes, /*loading=*/false), {.after_ms = 1000});
   Status fault = catalog_.disabled();
   for (const std::shared_ptr<Index>& index : *indexes) {
@@ -235,6 +283,8 @@ void Service::CheckConditions(health::ConditionList& out) {
   }
   // Leave out the code of the error reply.
   out.Check(kIndexFailed, Printable(fault.message().substr(fault.message().find(' ') + 1), 2048));
+  out.Check(kIndexMissing, health::If(IsWorseThanMajority(loading),
+                                      "a search index has failed here, but works on most members"));
 }
 
 void Service::AddStats(metrics::Report& out) {

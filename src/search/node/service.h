@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -13,7 +14,9 @@
 
 #include "base/health/conditions.h"
 #include "base/metrics/report.h"
+#include "base/rpc/rpc.h"
 #include "base/status.h"
+#include "clients/peers/peer_calls.h"
 #include "commands/core/server_view.h"
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
@@ -30,6 +33,10 @@
 #include "search/node/permits.h"
 
 namespace kiwi::search {
+
+// Asks a node whether it could reserve so many bytes for a definition. DefinitionFits answers.
+inline constexpr rpc::Method<uint64_t, bool> kDefinitionFits{"search.fits", 1s};
+bool DefinitionFits(uint64_t bytes);
 
 // The class is thread-safe, except where noted.
 class Service final : private keyspace::RecordListener,
@@ -70,6 +77,9 @@ class Service final : private keyspace::RecordListener,
   void Await(Index& index, uint64_t version, const Patience& patience,
              std::function<void()> resume);
 
+  // Returns false if another member denies kDefinitionFits. The caller must be able to wait.
+  bool FitsOtherMembers(uint64_t bytes);
+
   Cursors& cursors() { return cursors_; }
 
   // Only the health thread may call this.
@@ -91,10 +101,17 @@ class Service final : private keyspace::RecordListener,
   Status Run(const QueryOptions& options, FunctionRef<Status(StopCheck&)> query);
   void OnCatalogChanged();
   void WakeThreads();
+  // Counts the failed indexes, and with `or_building` also those that are not built yet.
+  uint64_t CountFailed(bool or_building) const;
+  // Returns true if most members have more working indexes than this node, as of their last
+  // replies. `loading` says that the node is not ready, because it builds its indexes.
+  bool IsWorseThanMajority(bool loading);
 
   keyspace::Keyspace& keyspace_;
   commands::KeyspaceView& access_;
   request::Admission& admission_;
+  peers::PeerCalls& peers_;
+  runtime::Runtime& runtime_;
   Catalog catalog_;
   Merger merger_;
   Indexer indexer_;
@@ -105,6 +122,9 @@ class Service final : private keyspace::RecordListener,
   // Holds until a check of the conditions finds the node ready apart from its indexes. An index
   // that appears meanwhile may be one that the other nodes have built long ago.
   std::atomic<bool> catching_up_{true};
+  // Only the health thread uses these.
+  std::optional<peers::Round<uint64_t>> poll_;
+  bool worse_than_majority_ = false;
 };
 
 }  // namespace kiwi::search

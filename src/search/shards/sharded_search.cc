@@ -22,6 +22,9 @@
 namespace kiwi::search {
 namespace {
 
+// kDefinitionFits for the bus. Each method belongs to one carrier.
+constexpr rpc::Method<uint64_t, bool> kDefinitionFitsShard{"search.shard-fits", 1s};
+
 constexpr runtime::Duration kGatherPeriod = 10ms;
 constexpr int64_t kCursorWaitMs = 6000;
 
@@ -47,6 +50,20 @@ ShardedSearch::ShardedSearch(const shards::LocalShard& local, shards::ChangeForw
         return server->search->cursors().ReadHere(request);
       },
       server->peers->service());
+  local.bus->Serve(kDefinitionFitsShard, &DefinitionFits, server->peers->service());
+}
+
+bool ShardedSearch::FitsAllNodes(uint64_t bytes) {
+  std::vector<runtime::Future<Result<bool>>> replies;
+  for (const auto state = local_.store->state();
+       const shards::ShardInfo& shard : state->directory.shards) {
+    for (const shards::NodeInfo& node : shard.nodes)
+      replies.push_back(local_.bus->Call({node.address, shard.id}, kDefinitionFitsShard, bytes));
+  }
+  return std::ranges::all_of(replies, [this](const runtime::Future<Result<bool>>& reply) {
+    const Result<bool> fits = local_.Await(reply);
+    return !fits.ok() || *fits;
+  });
 }
 
 void ShardedSearch::Search(commands::Context& ctx, const IndexRef& index, const Request& request) {

@@ -2,6 +2,7 @@
 // (README.md).
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -33,6 +34,8 @@ class ShardedSearch {
 
   // Blocks for a few seconds at most, until all shards have the definitions that this node has.
   void AwaitDefinitions() { forwarder_.AwaitDistribution(local_.store->users_version()); }
+  // Returns false if a node of any shard denies kDefinitionFits. The caller must be able to wait.
+  bool FitsAllNodes(uint64_t bytes);
 
   // These finish the handler of a command, which must have checked the user's permissions. They
   // reply, or suspend the call (commands/core/detached.h). They refuse a call that is not detached.

@@ -73,6 +73,7 @@ ELSEWHERE = {
     "foreign-caller": "cluster/sole_voter_test.py",
     "importing": "tools/import_mode_test.py",
     "index-building": "search/search_node_test.py",
+    "index-missing": "search/search_cluster_test.py",
     "index-failed": "search/search_node_test.py",
     "index-loading": "search/search_node_test.py",
     "key-source-failed": "durability/encryption_test.py",

@@ -1,5 +1,6 @@
 """Search on three nodes: followers, snapshots, and a change of the leader."""
 import contextlib
+import itertools
 
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.resp import error_of, ok
@@ -105,3 +106,19 @@ def test_a_node_that_regains_its_quorum_is_ready_while_it_builds_a_new_index(sta
     ok(follower.command("FAULT.CLEAR", partition))
     wait_condition(follower, "index-building")
     wait_until("the node is ready", lambda: follower.status()["ready"] == "yes")
+
+
+def test_a_failed_index_makes_only_a_minority_unready(start_cluster):
+    cluster = start_cluster(STEADY)
+    leader, followers = cluster.leader(), cluster.followers()
+    ok(leader.command("FT.CREATE", "i", "SCHEMA", "t", "TAG"))
+    for follower, ready in zip(followers, ("no", "yes")):
+        ok(follower.command("CONFIG", "SET", "runtime.memory-account-max", 250_000))
+        ok(leader.command("HSET", "k", "t", ready))
+        wait_condition(follower, "index-failed")
+        if ready == "no":
+            wait_condition(follower, "index-missing")
+        wait_until(f"ready is {ready}", lambda: followers[0].status()["ready"] == follower.status()["ready"] == ready)
+    names = itertools.count()  # A member that answers late has no say.
+    wait_until("the leader refuses a definition that does not fit the followers",
+               lambda: leader.command("FT.CREATE", next(names), "SCHEMA", "t", "TAG").startswith("OOM a node"))

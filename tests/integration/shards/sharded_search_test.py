@@ -1,5 +1,6 @@
 """Search indexes are shared by all shards, and a query covers every slot exactly once."""
 import contextlib
+import itertools
 import struct
 import threading
 
@@ -310,6 +311,13 @@ def test_a_large_answer_is_reserved_before_it_is_sent(start_shards):
     wait_until("the answer is freed", lambda: info(second)["mem_queries_reserved"] == "0")
     ok(first.command("CONFIG", "SET", "runtime.memory-account-max", 0))
     assert first.command("FT.SEARCH", "docs", "*", "TIMEOUT", 50_000) == [1, b"doc:{a}", [b"padding", padding]]
+
+
+def test_a_definition_must_fit_all_shards(start_shards):
+    shards, names = start_shards(), itertools.count()  # A node that answers late has no say.
+    ok(shards.leader(1).command("CONFIG", "SET", "runtime.memory-account-max", 250_000))
+    wait_until("a definition is refused",
+               lambda: shards.leader(0).command("FT.CREATE", next(names), *CREATE[2:]).startswith("OOM a node"))
 
 
 def test_dd_spares_an_index_that_has_replaced_its_own(start_shards):
