@@ -291,11 +291,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
   if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
-  if (command.spec->detached) [[unlikely]] {
-    if (CurrentLoop() != nullptr || batch.has_pending_writes()) return batch.MoveToWorker();
-    if (!batch.detached) batch.detached = BeginDetachedCall(batch);
-    return ExecuteLocally(batch, request);
-  }
+  if (command.spec->detached) [[unlikely]]
+    return ExecuteDetached(batch, request);
   if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
     return CurrentLoop() != nullptr ? batch.MoveToWorker() : ExecuteLocally(batch, request);
   if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
@@ -307,6 +304,20 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
     return ExecuteWrite(batch, request);
   }
   return ExecuteLocally(batch, request);
+}
+
+Step BatchRunner::ExecuteDetached(Batch& batch, Request& request) {
+  if (CurrentLoop() != nullptr || batch.has_pending_writes()) return batch.MoveToWorker();
+  if (!batch.detached && batch.NeedsMemory(request)) {
+    if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
+    if (request.out_of_memory)
+      return path_.recorder.Reject(batch, request,
+                                   request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError);
+  }
+  if (!batch.detached) batch.detached = BeginDetachedCall(batch);
+  const Step step = ExecuteLocally(batch, request);
+  if (step == Step::kDone) path_.memory.Release(batch);  // The call's own writes are applied.
+  return step;
 }
 
 // Adds a write to the pass's records, unless it changes nothing, is too large, or exceeds

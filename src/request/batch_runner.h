@@ -41,6 +41,7 @@ class BatchRunner {
 
  private:
   Step Execute(Batch& batch, Request& request);
+  Step ExecuteDetached(Batch& batch, Request& request);
   Step ExecuteWrite(Batch& batch, Request& request);
   std::optional<Step> BeginUpload(Batch& batch, const Request& request);
   Step FinishUpload(Batch& batch, Request& request);

@@ -41,6 +41,8 @@ bool MemoryBudget::Take(uint64_t limit, uint64_t bytes) {
       spare_.fetch_sub(wanted, std::memory_order_relaxed) > wanted) {
     return true;
   }
+  // A large write uses up the estimate, or else smaller ones would pass until the next Measure.
+  if (bytes > kSmallWriteBytes) spare_.store(0, std::memory_order_relaxed);
   if (MissingBeside(limit, bytes, before) == 0) return true;
   Return(bytes);
   return false;

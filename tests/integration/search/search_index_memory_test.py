@@ -126,10 +126,9 @@ def test_a_definition_needs_room_but_its_removal_does_not(node):
 
 def test_definitions_count_towards_maxmemory(start_node):
     node = start_node({"maxmemory": MB})
-    replies = [node.command("FT.CREATE", n, *STOPWORDS) for n in range(8)]
-    assert replies[0] == "OK"
-    # Admission sees the memory of indexes only at its next tick. The name is taken, so this adds nothing.
-    wait_until("the node is full", lambda: error_of(node.command("FT.CREATE", 0, *STOPWORDS)).startswith("OOM"))
+    with node.client() as client:
+        replies = client.pipeline([("FT.CREATE", n, *STOPWORDS) for n in range(8)])
+    assert replies.count("OK") == 4 and error_of(replies[-1]).startswith("OOM")
     for name in node.command("FT._LIST"):
         ok(node.command("FT.DROPINDEX", name))
     wait_until("there is room again", lambda: node.command("FT.CREATE", "i", *STOPWORDS) == "OK")
