@@ -9,6 +9,7 @@
 #include "base/coding.h"
 #include "base/hash.h"
 #include "search/language/arguments.h"
+#include "search/language/text.h"
 
 namespace kiwi::search {
 namespace {
@@ -176,10 +177,22 @@ Status Execution::FlushGroups(size_t stage, Held& held) {
 
 namespace {
 
-bool RowSortsFirst(const ArrangeStage& arrange, const Row& a, const Row& b) {
-  for (const auto& [column, descending] : arrange.keys) {
-    if (CompareValues(a[column], b[column]) != 0)
+Value InLowerCase(const std::string& text, StopCheck& stop) {
+  std::string lower = text;
+  if (stop.Spend(text.size())) ToLowerCase(&lower);
+  return Value(std::move(lower));
+}
+
+bool RowSortsFirst(const ArrangeStage& arrange, const Row& a, const Row& b, StopCheck& stop) {
+  for (const auto& [column, descending, ignores_case] : arrange.keys) {
+    if (ignores_case && a[column].text() != nullptr && b[column].text() != nullptr) {
+      const Value x = InLowerCase(*a[column].text(), stop);
+      const Value y = InLowerCase(*b[column].text(), stop);
+      if (stop.stopped()) return false;
+      if (CompareValues(x, y) != 0) return SortsFirst(x, y, descending);
+    } else if (CompareValues(a[column], b[column]) != 0) {
       return SortsFirst(a[column], b[column], descending);
+    }
   }
   return false;
 }
@@ -189,7 +202,7 @@ bool RowSortsFirst(const ArrangeStage& arrange, const Row& a, const Row& b) {
 Status Execution::Arrange(const ArrangeStage& arrange, Held& held, const Row& row) {
   const size_t end = arrange.offset + arrange.limit;
   ++held.seen;
-  if (arrange.limit == 0 || (held.full && !RowSortsFirst(arrange, row, held.rows[end - 1])))
+  if (arrange.limit == 0 || (held.full && !RowSortsFirst(arrange, row, held.rows[end - 1], stop_)))
     return {};
   held.rows.push_back(row);
   KIWI_RETURN_IF_ERROR(Charge(BytesOfRow(row)));
@@ -201,7 +214,7 @@ void Execution::Trim(const ArrangeStage& arrange, Held& held) {
   const size_t end = arrange.offset + arrange.limit;
   // Once the query is stopped, all rows count as equal, which a merge sort tolerates.
   std::ranges::stable_sort(held.rows, [&](const Row& a, const Row& b) {
-    return stop_.Spend(8) && RowSortsFirst(arrange, a, b);
+    return stop_.Spend(8) && RowSortsFirst(arrange, a, b, stop_);
   });
   held.full = held.rows.size() >= end;
   for (; held.rows.size() > end; held.rows.pop_back()) bytes_ -= BytesOfRow(held.rows.back());

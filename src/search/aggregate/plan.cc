@@ -4,9 +4,11 @@
 
 #include <algorithm>
 #include <deque>
+#include <set>
 #include <utility>
 
 #include "base/text.h"
+#include "search/aggregate/functions.h"
 #include "search/language/arguments.h"
 #include "search/language/text.h"
 
@@ -35,6 +37,30 @@ struct WrittenStep {
   std::optional<std::string_view> alias = {};
   ArrangeStage arrange = {};  // Without its keys.
 };
+
+void ReadInLowerCase(size_t column, Expression* expression) {
+  using enum Expression::Op;
+  if (expression->op == kExists && expression->args[0].op == kColumn) return;
+  for (Expression& arg : expression->args) ReadInLowerCase(column, &arg);
+  if (expression->op != kColumn || expression->column != column) return;
+  Expression call{.op = kCall, .function = FindFunction("lower")};
+  call.args.push_back(std::move(*expression));
+  *expression = std::move(call);
+}
+
+// Makes the stages see the loaded value of a column in lower case.
+void ReadInLowerCase(size_t column, std::span<Stage> stages) {
+  for (Stage& stage : stages) {
+    if (auto* const apply = std::get_if<ApplyStage>(&stage)) {
+      ReadInLowerCase(column, &apply->expression);
+      if (apply->column == column) return;
+    } else if (auto* const filter = std::get_if<FilterStage>(&stage)) {
+      ReadInLowerCase(column, &filter->expression);
+    } else if (auto* const arrange = std::get_if<ArrangeStage>(&stage)) {
+      for (ArrangeStage::Key& key : arrange->keys) key.ignores_case |= key.column == column;
+    }
+  }
+}
 
 class PlanParser {
  public:
@@ -75,6 +101,7 @@ class PlanParser {
 
   Result<Plan> ParseHybrid() {
     syntax_.dialect = 2;
+    syntax_.scores_tags = false;
     plan_.ranked = true;
     plan_.fusion.emplace();
     if (!args_.Take("SEARCH")) return Refusal("SEARCH parameter is required");
@@ -314,7 +341,7 @@ class PlanParser {
   }
 
   Result<size_t> AddColumn(Column column) {
-    if (columns_.size() == kColumnsMax)
+    if (columns_.size() >= kColumnsMax)
       return Refusal("A row is limited to {} properties", kColumnsMax);
     if (column.source != Source::kRest && FindNamed(column.name))
       return Refusal("Property `{}` specified more than once", column.name.substr(0, 64));
@@ -322,22 +349,29 @@ class PlanParser {
     return columns_.size() - 1;
   }
 
-  // Without `explicitly`, a SORTABLE field has its normalized value, as in RediSearch.
+  size_t AddHiddenKey() {
+    columns_.push_back({.name = "\n", .source = Source::kKey, .hidden = true});
+    return columns_.size() - 1;
+  }
+
+  // Without `explicitly`, a SORTABLE field of a hash is in lower case, as in RediSearch.
   Result<size_t> Load(std::string_view source, std::string_view name, bool explicitly) {
     if (source == "__key") return AddColumn({.name = std::string(name), .source = Source::kKey});
     Column column{.name = std::string(name), .source = Source::kDocument, .exact = true};
     if (const std::optional<size_t> position = schema_.Find(source)) {
       const Field& field = schema_.fields[*position];
       const bool is_text = field.type == FieldType::kTag || field.type == FieldType::kText;
-      const bool normalized =
+      // JSON would not need its documents here, but shards of all versions must make the same plan.
+      const bool load_needs_document =
           is_text && field.sortable && !field.unnormalized && !field.case_sensitive;
+      if (load_needs_document && !explicitly) unloaded_.insert(columns_.size());
       column.position = *position;
       column.numeric = field.type == FieldType::kNumeric;
-      column.lowercased = normalized && !explicitly;
-      // The sort key of a tag in JSON lacks the other elements of its array.
+      column.lowercased = is_text && schema_.SortsInLowerCase(field) && !explicitly;
+      // Unless it is SORTABLE, a tag in JSON has no FieldIndex::originals.
       const bool has_key =
           is_text && (field.sortable || (field.type == FieldType::kTag && !schema_.on_json));
-      if (column.numeric || (has_key && normalized == column.lowercased))
+      if (column.numeric || (has_key && !(load_needs_document && explicitly)))
         column.source = Source::kIndex;
     }
     KIWI_ASSIGN_OR_RETURN(const size_t added, AddColumn(std::move(column)));
@@ -416,11 +450,12 @@ class PlanParser {
   Status ResolveLoad(const WrittenStep& step) {
     if (grouped_) return Refusal("LOAD cannot be applied after projectors or reducers");
     // LOAD returns the original value of a field that an earlier step has used.
-    const auto restore_case = [](Column& column) {
-      if (std::exchange(column.lowercased, false)) column.source = Source::kDocument;
+    const auto restore_case = [this](size_t column) {
+      if (unloaded_.erase(column) != 0) columns_[column].source = Source::kDocument;
+      if (std::exchange(columns_[column].lowercased, false)) ReadInLowerCase(column, plan_.stages);
     };
     if (step.kind == WrittenStep::Kind::kLoadAll) {
-      std::ranges::for_each(columns_, restore_case);
+      for (size_t column = 0; column < columns_.size(); ++column) restore_case(column);
       return std::exchange(loads_all_, true)
                  ? Status()
                  : AddColumn({.name = {}, .source = Source::kRest}).status();
@@ -433,7 +468,7 @@ class PlanParser {
       }
       if (const std::optional<size_t> known = FindNamed(name)) {
         columns_[*known].hidden = false;
-        restore_case(columns_[*known]);
+        restore_case(*known);
       } else {
         KIWI_RETURN_IF_ERROR(Load(source, name, /*explicitly=*/true).status());
       }
@@ -447,6 +482,7 @@ class PlanParser {
     };
     GroupStage group;
     std::vector<Column> made;
+    std::optional<size_t> key_column;
     for (const std::string_view word : step.words) {
       if (!word.starts_with('@'))
         return Refusal("Bad arguments for GROUPBY: Unknown property `{0}`. Did you mean `@{0}`?",
@@ -461,6 +497,10 @@ class PlanParser {
       KIWI_ASSIGN_OR_RETURN(const Reducer reducer,
                             ParseReducer(Keyword(reduce.text), reduce.words, find));
       group.reducers.push_back(reducer);
+      if (reducer.by && !plan_.ranked && plan_.FirstBlocking() == plan_.stages.size()) {
+        if (!key_column) key_column = AddHiddenKey();
+        group.reducers.back().key = key_column;
+      }
       std::string name = "__generated_alias" + std::string(reduce.text);
       for (size_t i = 0; i < reduce.words.size(); ++i)
         name.append(i == 0 ? "" : ",").append(WithoutAt(reduce.words[i]));
@@ -485,10 +525,7 @@ class PlanParser {
       arrange.keys.push_back({column, !args.Take("ASC") && args.Take("DESC")});
     }
     // Matches come in the order of their segments, which would make pages overlap.
-    if (!grouped_ && !plan_.ranked) {
-      arrange.keys.push_back({.column = columns_.size()});
-      columns_.push_back({.name = "\n", .source = Source::kKey, .hidden = true});
-    }
+    if (!grouped_ && !plan_.ranked) arrange.keys.push_back({.column = AddHiddenKey()});
     plan_.stages.emplace_back(std::move(arrange));
     return {};
   }
@@ -496,9 +533,9 @@ class PlanParser {
   // If the pipeline begins with a page that FT.SEARCH can find, only its documents are loaded.
   void PushDownPage() {
     const size_t blocking = plan_.FirstBlocking();
-    const auto* const arrange = blocking < plan_.stages.size()
-                                    ? std::get_if<ArrangeStage>(&plan_.stages[blocking])
-                                    : nullptr;
+    auto* const arrange = blocking < plan_.stages.size()
+                              ? std::get_if<ArrangeStage>(&plan_.stages[blocking])
+                              : nullptr;
     Request& search = plan_.searches[0];
     if (arrange == nullptr || arrange->keys.size() > 2 || arrange->limit > kNeighboursMax ||
         arrange->offset > kNeighboursMax || search.query.distances.size() > 1)
@@ -516,6 +553,7 @@ class PlanParser {
       search.query.scored_clauses = 0;  // Without scores, the page is in the order of the keys.
     }
     search.limit = arrange->offset + arrange->limit;
+    arrange->keys.clear();  // The hits are in order, and sorting a page again could move its rows.
     plan_.ranked = true;
   }
 
@@ -528,7 +566,7 @@ class PlanParser {
       if (column.source == Source::kDocument) returned.push_back(std::move(field));
     }
     for (Request& search : plan_.searches) {
-      if (search.with_scores) KIWI_RETURN_IF_ERROR(CheckScorer(search));
+      if (search.with_scores) KIWI_RETURN_IF_ERROR(ResolveScorer(&search));
       search.returned = returned;
       search.appends_document = loads_all_;
       search.marks_json_types = true;
@@ -549,6 +587,7 @@ class PlanParser {
   std::vector<Column> columns_;    // As of the step that is being resolved.
   std::optional<size_t> grouped_;  // The position of the last GroupStage so far.
   bool loads_all_ = false;
+  std::set<size_t> unloaded_;  // The columns that a later LOAD must take from the documents.
   std::vector<std::pair<size_t, ReturnedField>> fields_;  // By their positions in Plan::loaded.
 };
 

@@ -58,6 +58,7 @@ struct ArrangeStage {
   struct Key {
     size_t column = 0;
     bool descending = false;
+    bool ignores_case = false;
   };
   std::vector<Key> keys = {};
   size_t offset = 0;

@@ -94,20 +94,23 @@ void Reduction::Combine(const Reducer& reducer, double count, double figure, dou
   }
 }
 
-// Among equal ranks the least value wins, so that the order of the rows does not matter.
-size_t Reduction::Offer(const Reducer& reducer, const Value& value, const Value& rank) {
+// Among equal ranks the least tie-breaker wins, and then the first row. The value has no say, so
+// that all reducers with the same order select the same row.
+size_t Reduction::Offer(const Reducer& reducer, const Value& value, const Value& rank,
+                        double tie_breaker) {
   size_t before = 0;
   if (collection_ == nullptr) {
     collection_ = std::make_unique<Collection>();
   } else {
     const Value::List& best = collection_->values;
     if (!reducer.by) return 0;
-    if (CompareValues(rank, best[1]) == 0 ? CompareValues(value, best[0]) >= 0
+    if (CompareValues(rank, best[1]) == 0 ? tie_breaker >= figure_
                                           : !SortsFirst(rank, best[1], reducer.descending))
       return 0;
     before = sizeof(Collection) + best[0].memory_bytes() + best[1].memory_bytes();
   }
   collection_->values = {value, rank};
+  figure_ = tie_breaker;
   return std::max(sizeof(Collection) + value.memory_bytes() + rank.memory_bytes(), before) - before;
 }
 
@@ -132,8 +135,13 @@ size_t Reduction::Add(const Reducer& reducer, const Row& row) {
     return 0;
   }
   const Value& value = row[reducer.column];
-  if (reducer.kind == Reduce::kFirst)
-    return Offer(reducer, value, reducer.by ? row[*reducer.by] : Value());
+  if (reducer.kind == Reduce::kFirst) {
+    // The state that shards exchange has room for a hash, but not for the key.
+    const auto* const key = reducer.key ? row[*reducer.key].text() : nullptr;
+    const uint64_t hash = key != nullptr ? Checksum64(*key) : 0;
+    return Offer(reducer, value, reducer.by ? row[*reducer.by] : Value(),
+                 static_cast<double>(hash));
+  }
   if (reducer.kind == Reduce::kDistinct) return Collect(reducer, value);
   size_t bytes = 0;
   ForEachElement(value, [&](const Value& element) {
@@ -163,7 +171,9 @@ std::optional<size_t> Reduction::Merge(const Reducer& reducer, const Value& stat
   if (std::ranges::count(figures, nullptr, &Value::number) != 0) return std::nullopt;
   Combine(reducer, *figures[0].number(), *figures[1].number(), *figures[2].number());
   if (reducer.kind == Reduce::kFirst)
-    return values.size() == 2 ? std::optional(Offer(reducer, values[0], values[1])) : std::nullopt;
+    return values.size() == 2
+               ? std::optional(Offer(reducer, values[0], values[1], *figures[1].number()))
+               : std::nullopt;
   size_t bytes = 0;
   for (const Value& value : values) bytes += Collect(reducer, value);
   return bytes;

@@ -39,6 +39,8 @@ struct Reducer {
   Kind kind = Kind::kCount;
   size_t column = 0;              // A position in the input row.
   std::optional<size_t> by = {};  // For kFirst.
+  // With `by`: the column of the document's key, if the rows come in no particular order.
+  std::optional<size_t> key = {};
   bool descending = false;
   double parameter = 0;  // The quantile, or the size of the sample.
 };
@@ -67,11 +69,12 @@ class Reduction {
   struct Collection;
 
   void Combine(const Reducer& reducer, double count, double figure, double squares);
-  size_t Offer(const Reducer& reducer, const Value& value, const Value& rank);
+  size_t Offer(const Reducer& reducer, const Value& value, const Value& rank, double tie_breaker);
   size_t Collect(const Reducer& reducer, const Value& value);
 
   double count_ = 0;
-  double figure_ = 0;                       // The sum, the extreme, or for kDeviation the mean.
+  // The sum, the extreme, the mean of kDeviation, or the tie-breaker of kFirst.
+  double figure_ = 0;
   double squares_ = 0;                      // The sum of the squared differences from the mean.
   std::unique_ptr<Collection> collection_;  // Null until a value is kept.
 };

@@ -47,7 +47,7 @@ class RowLoader {
         const auto distance = distance_of(column.position);
         row_[i] = distance ? Value(*distance) : Value();
       } else if (column.source == Column::Source::kIndex && segment != nullptr) {
-        ReadIndex(segment->field(column.position), doc, &row_[i]);
+        ReadIndex(column, segment->field(column.position), doc, &row_[i]);
       } else {
         row_[i] = i == rest_ ? Value(Value::List()) : Value();
       }
@@ -61,8 +61,20 @@ class RowLoader {
   }
 
  private:
-  static void ReadIndex(const FieldIndex& index, DocId doc, Value* value) {
-    if (!index.present.Has(doc)) {
+  Value ValueOf(const Column& column, std::string_view text) const {
+    std::string copy(text.substr(on_json_ && !text.empty() ? 1 : 0));
+    if (column.lowercased) ToLowerCase(&copy);
+    Value value(std::move(copy));
+    if (column.numeric || (on_json_ && text.starts_with(kJsonNumber))) {
+      if (const std::optional<double> number = value.ToNumber()) return Value(*number);
+    }
+    return value;
+  }
+
+  void ReadIndex(const Column& column, const FieldIndex& index, DocId doc, Value* value) const {
+    if (const std::optional<std::string_view> original = index.FindOriginal(doc)) {
+      *value = original->empty() ? Value() : ValueOf(column, *original);
+    } else if (!index.present.Has(doc)) {
       *value = Value();
     } else if (index.sort_numbers.empty()) {
       value->SetText(index.sort_keys[index.sort_ranks[doc]]);
@@ -72,21 +84,13 @@ class RowLoader {
   }
 
   void ReadDocument(const std::string& name, std::string_view text) {
-    const bool is_number = on_json_ && text.starts_with(kJsonNumber);
-    std::string copy(text.substr(on_json_ && !text.empty() ? 1 : 0));
-    const auto known = by_name_.find(name);
-    if (known == by_name_.end()) {
-      if (rest_)
-        row_[*rest_].list()->insert(row_[*rest_].list()->end(),
-                                    {Value(name), Value(std::move(copy))});
-      return;
+    if (const auto known = by_name_.find(name); known != by_name_.end()) {
+      const Column& column = plan_.loaded[known->second];
+      if (column.source == Column::Source::kDocument) row_[known->second] = ValueOf(column, text);
+    } else if (rest_) {
+      row_[*rest_].list()->emplace_back(name);
+      row_[*rest_].list()->push_back(ValueOf(plan_.loaded[*rest_], text));
     }
-    const Column& column = plan_.loaded[known->second];
-    if (column.source != Column::Source::kDocument) return;
-    if (column.lowercased) ToLowerCase(&copy);
-    Value& value = row_[known->second] = Value(std::move(copy));
-    if (!is_number && !column.numeric) return;
-    if (const std::optional<double> number = value.ToNumber()) value = Value(*number);
   }
 
   const Plan& plan_;

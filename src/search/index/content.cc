@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <cmath>
 #include <cstddef>
 #include <cstdint>
 #include <map>
@@ -18,6 +17,7 @@
 #include "keyspace/json/meter.h"
 #include "keyspace/json/path.h"
 #include "keyspace/json/printer.h"
+#include "search/index/document.h"
 #include "search/index/matcher.h"
 #include "search/language/text.h"
 
@@ -41,11 +41,6 @@ const Field* LeadingField(const Request& request) {
   return &request.schema->fields[*request.sort->field];
 }
 
-// Returns true unless a double would change the number.
-bool FitsDouble(json::Value number) {
-  return std::abs(number.number()) < 0x1p53 || number.kind() == json::Kind::kDouble;
-}
-
 // Adds the path's first match, unless that is missing or null, or else the array of all matches.
 void AddMatches(const Request& request, const std::string& name, const json::Path& path,
                 json::Value document, json::Meter& meter, StopCheck& stop, Content* content) {
@@ -62,20 +57,7 @@ void AddMatches(const Request& request, const std::string& name, const json::Pat
     return array.push_back(']');
   }
   if (matches.empty() || matches[0].value.kind() == json::Kind::kNull) return;
-  const json::Value value = matches[0].value;
-  std::string& text = content->emplace_back(name, "").second;
-  if (value.kind() == json::Kind::kString) {
-    if (meter.Hold(value.payload().size())) text = value.payload();
-  } else if (value.is_bool()) {
-    text.push_back(value.kind() == json::Kind::kTrue ? '1' : '0');
-  } else {
-    json::Printer(&text, meter).Print(value);
-    if (value.is_number() && text.ends_with(".0")) text.resize(text.size() - 2);
-  }
-  if (!request.marks_json_types) return;
-  text.insert(text.begin(), value.is_bool() || (value.is_number() && FitsDouble(value))
-                                ? kJsonNumber
-                                : kJsonText);
+  content->emplace_back(name, ReturnedText(matches[0].value, request.marks_json_types, meter));
 }
 
 void FindWordClauses(const Clause& clause, size_t field, std::vector<const Clause*>* found) {

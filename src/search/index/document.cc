@@ -17,12 +17,14 @@
 #include "base/text.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/path.h"
+#include "keyspace/json/printer.h"
 #include "keyspace/json/value.h"
 #include "keyspace/types/field_expiries.h"
 #include "keyspace/types/hash_table.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/json_value.h"
 #include "search/language/arguments.h"
+#include "search/language/request.h"
 
 namespace kiwi::search {
 namespace {
@@ -33,6 +35,19 @@ constexpr size_t kNumberBytesMax = 512;
 template <typename T>
 std::string_view BytesOf(std::span<const T> values) {
   return {reinterpret_cast<const char*>(values.data()), values.size_bytes()};
+}
+
+// Each record of Document::values begins with the position of its field plus one of these.
+constexpr size_t kValueRecords = 0;
+constexpr size_t kOriginalRecords = kFieldsMax;
+
+void ForEachRecord(std::string_view records, size_t base,
+                   FunctionRef<void(size_t, std::string_view)> visit) {
+  uint64_t number = 0;
+  std::string_view value;
+  while (GetVarint(&records, &number) && GetLengthPrefixed(&records, &value)) {
+    if (number >= base && number < base + kFieldsMax) visit(number - base, value);
+  }
 }
 
 // Checks the values of one document, and appends them to Document::values.
@@ -58,11 +73,13 @@ class ValueCopier {
   Status CopyJson(json::Value root) {
     for (position_ = 0; position_ < schema_.fields.size(); ++position_) {
       std::vector<float> floats;  // For a path that selects the numbers of a vector one by one.
-      for (const json::Match& match : field().path->Select(root, meter_)) {
+      const std::vector<json::Match> matches = field().path->Select(root, meter_);
+      for (const json::Match& match : matches) {
         KIWI_RETURN_IF_ERROR(AddJson(match.value, /*in_array=*/false, &floats));
       }
       if (meter_.exhausted()) return TooExpensive();
       if (!floats.empty()) KIWI_RETURN_IF_ERROR(AddVector(floats));
+      if (!matches.empty()) KIWI_RETURN_IF_ERROR(AddOriginal(matches));
     }
     return {};
   }
@@ -74,13 +91,29 @@ class ValueCopier {
     return Refusal("Invalid value for the {} field `{}`", NameOf(field().type), field().name);
   }
 
-  Status Append(std::string_view bytes) {
+  Status Append(std::string_view bytes, size_t base = kValueRecords) {
     if (out_.size() + bytes.size() > bytes_max_) return TooExpensive();
-    PutVarint(&out_, position_);
+    PutVarint(&out_, base + position_);
     PutLengthPrefixed(&out_, bytes);
     return {};
   }
   Status AppendNumbers(std::span<const double> numbers) { return Append(BytesOf(numbers)); }
+
+  Status AddOriginal(std::span<const json::Match> matches) {
+    const json::Value first = matches[0].value;
+    if (!field().sortable && field().type != FieldType::kNumeric) return {};
+    std::string text;
+    if (first.is_bool() || first.is_container()) {
+      if (first.is_container() && first.packed().size() > array_bytes_left_) return {};
+      json::Meter meter = json::Meter::Unlimited();
+      text = ReturnedText(first, /*marks_type=*/true, meter);
+      if (first.is_container()) array_bytes_left_ -= first.packed().size();
+    } else if (first.kind() != json::Kind::kNull || matches.size() == 1) {
+      return {};
+    }
+    bytes_max_ += text.size() + 16;  // An original must not keep its document out of the index.
+    return Append(text, kOriginalRecords);
+  }
 
   Status AddVector(std::span<const float> vector) {
     return vector.size() == field().vector.dimensions ? Append(BytesOf(vector)) : Invalid();
@@ -103,7 +136,9 @@ class ValueCopier {
                            parse(text.substr(0, comma), &numbers[1]) &&
                            parse(TrimSpaces(text.substr(comma + 1)), &numbers[0]) &&
                            std::abs(numbers[0]) <= 90 && std::abs(numbers[1]) <= 180;
-        return valid ? AppendNumbers(numbers) : Invalid();
+        if (!valid) return Invalid();
+        return field().sortable ? Append(std::string(BytesOf<double>(numbers)).append(text))
+                                : AppendNumbers(numbers);
       }
       case FieldType::kVector:
         return DecodeVector(field().vector, text, &vector_) ? AddVector(vector_) : Invalid();
@@ -144,9 +179,10 @@ class ValueCopier {
 
   const Schema& schema_;
   std::string& out_;
-  const size_t bytes_max_;
+  size_t bytes_max_;
   json::Meter meter_{kCopyWorkMax, kIndexedBytesMax};
-  size_t position_ = 0;  // The field that is being copied.
+  size_t array_bytes_left_ = size_t{128} << 10;  // For originals, which are printed under a lock.
+  size_t position_ = 0;                          // The field that is being copied.
   std::vector<float> vector_;
 };
 
@@ -158,10 +194,12 @@ Digest Document::digest() const {
 }
 
 void Document::ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const {
-  std::string_view rest = values;
-  uint64_t field = 0;
-  std::string_view value;
-  while (GetVarint(&rest, &field) && GetLengthPrefixed(&rest, &value)) visit(field, value);
+  ForEachRecord(values, kValueRecords, visit);
+}
+
+void Document::ForEachOriginal(
+    FunctionRef<void(size_t field, std::string_view value)> visit) const {
+  ForEachRecord(values, kOriginalRecords, visit);
 }
 
 bool IsCovered(const Schema& schema, const keyspace::Object& object) {
@@ -178,6 +216,23 @@ Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& obje
   KIWI_RETURN_IF_ERROR(schema.on_json ? copier.CopyJson(keyspace::JsonOf(object))
                                       : copier.CopyHash(object, now_ms));
   return document;
+}
+
+std::string ReturnedText(json::Value value, bool marks_type, json::Meter& meter) {
+  // An integer that a double would change counts as text.
+  const bool is_number = value.is_bool() || value.kind() == json::Kind::kDouble ||
+                         (value.is_number() && std::abs(value.number()) < 0x1p53);
+  std::string text;
+  if (value.kind() == json::Kind::kString) {
+    if (meter.Hold(value.payload().size())) text = value.payload();
+  } else if (value.is_bool()) {
+    text.push_back(value.kind() == json::Kind::kTrue ? '1' : '0');
+  } else {
+    json::Printer(&text, meter).Print(value);
+    if (value.is_number() && text.ends_with(".0")) text.resize(text.size() - 2);
+  }
+  if (marks_type) text.insert(text.begin(), is_number ? kJsonNumber : kJsonText);
+  return text;
 }
 
 int64_t DueMs(const keyspace::Object& object, int64_t now_ms) {

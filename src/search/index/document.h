@@ -9,6 +9,8 @@
 
 #include "base/function_ref.h"
 #include "base/status.h"
+#include "keyspace/json/meter.h"
+#include "keyspace/json/value.h"
 #include "keyspace/object.h"
 #include "search/index/expiries.h"
 #include "search/language/schema.h"
@@ -26,8 +28,10 @@ struct Document {
   Digest digest() const;
   size_t memory_bytes() const { return sizeof(Document) + key.size() + values.size(); }
   // Visits the values in the order of the schema. A number is a double, a location its latitude and
-  // longitude, and a vector its floats.
+  // longitude, followed by its text if it is SORTABLE, and a vector its floats.
   void ForEachValue(FunctionRef<void(size_t field, std::string_view value)> visit) const;
+  // Visits the document's entries for FieldIndex::originals.
+  void ForEachOriginal(FunctionRef<void(size_t field, std::string_view value)> visit) const;
 
   std::string key;
   uint16_t slot = 0;
@@ -43,6 +47,10 @@ bool IsCovered(const Schema& schema, const keyspace::Object& object);
 // with the text for FT.INFO, if a value does not suit its field or the document is too expensive.
 // No later step can fail because of a document.
 Result<Document> CopyDocument(const Schema& schema, const keyspace::Object& object, int64_t now_ms);
+
+// Returns a value other than null as RETURN and LOAD show it. With `marks_type`, the text begins
+// with kJsonNumber or kJsonText. It is incomplete if the meter runs out.
+std::string ReturnedText(json::Value value, bool marks_type, json::Meter& meter);
 
 // Returns Due::at_ms. A document that could not be copied may also change at that time.
 int64_t DueMs(const keyspace::Object& object, int64_t now_ms);

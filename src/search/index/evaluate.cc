@@ -47,12 +47,13 @@ void CountMatches(const Clause& clause, const SegmentView& view, Matcher& matche
   statistics->matches[static_cast<size_t>(clause.scored)] += matches.Count();
 }
 
-// Computes BM25 for the matches of a query. All terms that one clause expands to count as one term.
+// Scores the matches of a query. All terms that one clause expands to count as one term.
 class Scorer {
  public:
   Scorer(const Request& request, const Segment& segment, const Statistics& statistics,
          const Bitmap& matches, StopCheck& stop)
       : schema_(*request.schema),
+        scoring_(request.scoring),
         segment_(segment),
         statistics_(statistics),
         stop_(stop),
@@ -65,6 +66,10 @@ class Scorer {
     });
     tallies_.resize(count);
     if (count > 0) Add(request.query.filter, matches, schema_.score);
+    if (scoring_ == Scoring::kStandardBm25) return;
+    matcher_.ForEachSpread(request.query.filter, matches, [this](DocId doc, double spread) {
+      tallies_[places_[doc]].score /= std::max(1.0, std::floor(spread));
+    });
   }
 
   // Returns the memory that the caller must reserve for a scorer of `count` matches.
@@ -107,31 +112,45 @@ class Scorer {
           if (!docs.Has(doc)) return;
           double& frequency = tallies_[places_[doc]].frequency;
           if (frequency == 0) found.push_back(doc);
-          const auto ends_varint = [](char c) { return (c & 0x80) == 0; };
-          const auto occurrences =
-              index.has_positions ? std::ranges::count_if(positions, ends_varint) : 1;
+          const size_t occurrences = index.has_positions ? CountPositions(positions) : 1;
           frequency += field_weight * static_cast<double>(occurrences);
         });
       });
     }
+    AddScores(clause, found, weight);
+  }
 
+  // Turns the clause's frequencies into scores (docs/decisions/121-search-equivalences.md).
+  void AddScores(const Clause& clause, std::span<const DocId> found, double weight) {
     constexpr double kK1 = 1.2;
     constexpr double kB = 0.75;
     const auto total = static_cast<double>(std::max<uint64_t>(statistics_.documents, 1));
     const auto having =
         static_cast<double>(statistics_.matches[static_cast<size_t>(clause.scored)]);
-    const double idf = std::log(1 + (total - having + 0.5) / (having + 0.5));
+    const double idf = scoring_ == Scoring::kStandardBm25
+                           ? std::log(1 + (total - having + 0.5) / (having + 0.5))
+                           : std::logb(1 + (total + 1) / std::max(having, 1.0));
     const double average_words =
         static_cast<double>(std::max<uint64_t>(statistics_.words, 1)) / total;
     for (const DocId doc : found) {
       Tally& tally = tallies_[places_[doc]];
       const double frequency = std::exchange(tally.frequency, 0);
-      const double length = 1 - kB + kB * segment_.words(doc) / average_words;
-      tally.score += weight * idf * frequency * (kK1 + 1) / (frequency + kK1 * length);
+      if (scoring_ == Scoring::kStandardBm25) {
+        const double length = 1 - kB + kB * segment_.words(doc) / average_words;
+        tally.score += weight * idf * frequency * (kK1 + 1) / (frequency + kK1 * length);
+      } else if (scoring_ == Scoring::kLegacyBm25) {
+        // Clients compare all digits, and Redis has this constant in single precision.
+        tally.score +=
+            weight * idf * frequency / (frequency + double{1.2F} * (1 + average_words) / 2);
+      } else {
+        const double top = segment_.top_frequency(doc);
+        tally.score += weight * idf * frequency / (top > 0 ? top : 1);
+      }
     }
   }
 
   const Schema& schema_;
+  const Scoring scoring_;
   const Segment& segment_;
   const Statistics& statistics_;
   StopCheck& stop_;

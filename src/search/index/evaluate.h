@@ -20,8 +20,9 @@
 
 namespace kiwi::search {
 
-// The inputs of BM25, summed over the live documents of the whole index. Scores are comparable only
-// if they were computed with the same statistics. Segments that they do not cover may use them too.
+// The inputs of scores, summed over the live documents of the whole index. Scores are comparable
+// only if they were computed with the same statistics. Segments that they do not cover may use them
+// too.
 struct Statistics {
   uint64_t documents = 0;
   uint64_t words = 0;

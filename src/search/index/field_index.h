@@ -1,6 +1,7 @@
 // The index of one field in one segment. Only search/index looks inside.
 #pragma once
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <map>
@@ -48,6 +49,12 @@ inline uint32_t TakeTrustedVarint(const char** at) {
   }
 }
 
+// Returns the number of positions in a posting of a TEXT field.
+inline size_t CountPositions(std::string_view positions) {
+  return static_cast<size_t>(
+      std::ranges::count_if(positions, [](char c) { return (c & 0x80) == 0; }));
+}
+
 // Only the members for the field's type are filled.
 struct FieldIndex {
   static constexpr uint32_t kNoRank = UINT32_MAX;
@@ -67,12 +74,20 @@ struct FieldIndex {
   std::span<const float> VectorAt(size_t entry) const {
     return {floats.data() + entry * dimensions, dimensions};
   }
+  std::optional<std::string_view> FindOriginal(DocId doc) const;
+  void AddOriginal(DocId doc, std::string_view text);  // In the order of the documents.
 
   Bitmap present;  // The documents that have a value.
 
+  // Aggregations read NUMERIC and SORTABLE fields from their sort values. These differ from the
+  // document if a JSON path selects an array, a boolean or null. An original is the marked
+  // ReturnedText of such a value, or empty for null.
+  std::vector<DocId> original_docs;  // Sorted.
+  Strings originals;
+
   // TAG and TEXT. A list of postings has, for each document, the distance from the previous one.
   // For TEXT, the size of its positions follows, and then the distances between them. All of these
-  // are varints.
+  // are varints. Positions continue from one field of a document to the next.
   bool has_positions = false;
   Strings terms;  // Sorted.
   Strings postings;
@@ -80,7 +95,7 @@ struct FieldIndex {
   std::map<size_t, Bitmap> frequent;  // The documents of the terms with long postings.
   Strings stems;                      // Sorted, with one for each term that is not its own stem.
   std::vector<uint32_t> stem_terms;
-  Strings sort_keys;                 // Sorted and distinct.
+  Strings sort_keys;                 // Sorted and distinct. Also for a SORTABLE GEO field.
   std::vector<uint32_t> sort_ranks;  // Each document's position in sort_keys, or kNoRank.
 
   // NUMERIC, GEO and VECTOR have an entry for each value. Vectors are in the order of documents,

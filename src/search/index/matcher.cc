@@ -5,9 +5,12 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <map>
 #include <numbers>
 #include <numeric>
 #include <optional>
+#include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -95,6 +98,26 @@ bool HasWords(const Schema& schema, const Clause& clause) {
   const auto has_words = [&schema](const Clause& child) { return HasWords(schema, child); };
   return clause.kind == Clause::Kind::kOr ? std::ranges::all_of(clause.children, has_words)
                                           : std::ranges::any_of(clause.children, has_words);
+}
+
+// Collects the words and the unions of words that `clause` intersects, including optional ones.
+void FindWordOperands(const Schema& schema, const Clause& clause,
+                      std::vector<const Clause*>* found) {
+  if (clause.kind == Clause::Kind::kOr || clause.children.empty()) {
+    if (HasWords(schema, clause)) found->push_back(&clause);
+  } else if (clause.kind != Clause::Kind::kNot) {
+    for (const Clause& child : clause.children) FindWordOperands(schema, child, found);
+  }
+}
+
+// Both lists must be sorted. Returns 0 if one is empty.
+double LeastDistance(std::span<const uint64_t> a, std::span<const uint64_t> b) {
+  uint64_t least = a.empty() || b.empty() ? 0 : UINT64_MAX;
+  for (; !a.empty() && !b.empty(); a = a.subspan(1)) {
+    if (b[0] < a[0]) std::swap(a, b);
+    least = std::min(least, b[0] - a[0]);
+  }
+  return static_cast<double>(least);
 }
 
 }  // namespace
@@ -200,7 +223,7 @@ void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, size_t places
         if (!places_memory_.GrowTo(kPlaceBytes *
                                    (places->size() + positions.size() + seen->size())))
           return;
-        uint64_t position = uint64_t{field} << 40;
+        uint64_t position = 0;
         for (const char* at = positions.data(); at != positions.data() + positions.size();)
           places->emplace_back(doc, position += TakeTrustedVarint(&at));
       });
@@ -208,25 +231,71 @@ void Matcher::FindPlaces(const Clause& clause, const Bitmap& docs, size_t places
   }
 }
 
-// Halves the documents until their places are few enough to hold and to sort at once.
+void Matcher::ForEachSpread(const Clause& query, const Bitmap& docs,
+                            FunctionRef<void(DocId, double)> visit) {
+  std::vector<const Clause*> operands;
+  FindWordOperands(schema_, query, &operands);
+  if (operands.size() == 1) {
+    const Clause& only = *operands[0];
+    operands.clear();
+    for (const Clause& child : only.children) operands.push_back(&child);
+  }
+  if (operands.empty()) return;
+  struct Trail {
+    std::vector<uint64_t> positions;  // Those of the latest operand that the document has.
+    double squares = 0;
+  };
+  ForEachPart(docs, [&](const Bitmap& part, size_t places_max) {
+    std::map<DocId, Trail> trails;
+    WorkingMemory memory(stop_);
+    size_t kept = 0;
+    for (const Clause* operand : operands) {
+      std::vector<WordPlace> places;
+      std::set<std::pair<size_t, size_t>> seen;
+      FindPlaces(*operand, part, places_max, &seen, &places);
+      kept += places.size();
+      if (kept > places_max || !stop_.Spend(64 * places.size())) return false;
+      std::ranges::sort(places);
+      for (size_t i = 0; i < places.size() && memory.GrowTo(16 * kept + 96 * trails.size());) {
+        const DocId doc = places[i].first;
+        Trail& trail = trails[doc];
+        const std::vector<uint64_t> earlier = std::exchange(trail.positions, {});
+        for (; i < places.size() && places[i].first == doc; ++i)
+          trail.positions.push_back(places[i].second);
+        const double distance = LeastDistance(earlier, trail.positions);
+        trail.squares += distance * distance;
+        kept -= earlier.size();
+      }
+    }
+    for (const auto& [doc, trail] : trails) visit(doc, std::sqrt(trail.squares));
+    return true;
+  });
+}
+
 void Matcher::NarrowByDistance(const Clause& all, Bitmap* docs) {
-  constexpr size_t kPlacesMax = 500'000;
   const auto has_words = [this](const Clause& child) { return HasWords(schema_, child); };
   if (std::ranges::count_if(all.children, has_words) < 2) return;
+  ForEachPart(
+      std::exchange(*docs, Bitmap(segment_.size())),
+      [&](const Bitmap& part, size_t places_max) { return AddNear(all, part, places_max, docs); });
+}
+
+// Halves the documents until their places are few enough to hold and to sort at once.
+void Matcher::ForEachPart(const Bitmap& docs, FunctionRef<bool(const Bitmap&, size_t)> take) {
+  constexpr size_t kPlacesMax = 500'000;
   WorkingMemory memory(stop_);
-  if (!memory.Grow(2 * sizeof(DocId) * docs->Count())) return;
+  if (!memory.Grow(2 * sizeof(DocId) * docs.Count())) return;
   std::vector<DocId> candidates;
-  docs->ForEach([&candidates](DocId doc) {
+  docs.ForEach([&candidates](DocId doc) {
     candidates.push_back(doc);
     return true;
   });
-  *docs = Bitmap(segment_.size());
   size_t step = candidates.size();
   for (std::span<const DocId> rest = candidates; !rest.empty() && SpendPass();) {
     step = std::min(step, rest.size());
     Bitmap some(segment_.size());
     for (const DocId doc : rest.first(step)) some.Add(doc);
-    if (AddNear(all, some, step == 1 ? SIZE_MAX : kPlacesMax, docs)) {
+    if (take(some, step == 1 ? SIZE_MAX : kPlacesMax)) {
       rest = rest.subspan(step);
     } else {
       step /= 2;

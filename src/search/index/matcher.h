@@ -36,9 +36,13 @@ class Matcher {
   void ForEachTerm(const Clause& clause, size_t field, FunctionRef<void(size_t term)> visit);
   // Returns the distance of the document's nearest vector, if it is within the clause's radius.
   std::optional<float> DistanceOf(const Clause& range, DocId doc);
+  // Visits those of `docs` that have words of the query. Their spread is the Euclidean norm of the
+  // least distances between the words of neighbouring operands. Filters do not affect it.
+  void ForEachSpread(const Clause& query, const Bitmap& docs,
+                     FunctionRef<void(DocId doc, double spread)> visit);
 
  private:
-  // A document and a position. Each field has its own range of positions, far from the others.
+  // A document and a position.
   using WordPlace = std::pair<DocId, uint64_t>;
 
   void AddMatches(const Clause& clause, Bitmap* out);
@@ -49,6 +53,9 @@ class Matcher {
   void AddPhrase(const Clause& phrase, Bitmap* out);
   // Removes the documents in which the children's words are too far apart, or out of order.
   void NarrowByDistance(const Clause& all, Bitmap* docs);
+  // Passes `docs` to `take` in parts. It returns false for a part that has too many places.
+  void ForEachPart(const Bitmap& docs,
+                   FunctionRef<bool(const Bitmap& part, size_t places_max)> take);
   // Adds those of `docs` that pass to *near. Returns false instead if they have too many places.
   bool AddNear(const Clause& all, const Bitmap& docs, size_t places_max, Bitmap* near);
   // Appends the places of the clause's words in `docs`, until they exceed `places_max`. Skips the

@@ -32,6 +32,8 @@ namespace {
 constexpr DocId kDropped = UINT32_MAX;
 constexpr size_t kAcceleratedDocsMin = 1'024;  // Smaller segments get no additional bitmaps.
 constexpr size_t kQuantiles = 16;
+// As in Redis, the texts of a JSON array lie this many positions apart.
+constexpr uint32_t kValueDistance = 100;
 
 template <typename T>
 size_t ShrinkVector(std::vector<T>& values) {
@@ -128,7 +130,8 @@ FieldIndex EmptyFieldIndex(const Field& field, size_t docs) {
   index.present = Bitmap(docs);
   index.has_positions = field.type == FieldType::kText;
   index.dimensions = field.vector.dimensions;
-  if (field.type == FieldType::kTag || field.type == FieldType::kText) {
+  if (field.type == FieldType::kTag || field.type == FieldType::kText ||
+      (field.type == FieldType::kGeo && field.sortable)) {
     index.sort_ranks.assign(docs, FieldIndex::kNoRank);
   } else if (field.type == FieldType::kNumeric) {
     index.sort_numbers.assign(docs, std::numeric_limits<double>::quiet_NaN());
@@ -142,8 +145,9 @@ class FieldBuilder {
   FieldBuilder(const Schema& schema, const Field& field, size_t docs, StopCheck& stop)
       : schema_(schema), field_(field), stop_(stop), index_(EmptyFieldIndex(field, docs)) {}
 
-  // Returns the number of words that it has indexed.
-  uint32_t Add(DocId doc, std::string_view value) {
+  // Returns the number of words that it has indexed. Advances *position, which is that of the
+  // document's next word.
+  uint32_t Add(DocId doc, std::string_view value, uint32_t* position) {
     const bool is_first = !index_.present.Has(doc);
     index_.present.Add(doc);
     if (!stop_.Spend(32 + value.size())) return 0;
@@ -151,18 +155,25 @@ class FieldBuilder {
       AddVector(doc, value);
     } else if (field_.type == FieldType::kNumeric || field_.type == FieldType::kGeo) {
       double numbers[2] = {};
-      std::memcpy(numbers, value.data(), value.size());
-      numbers_.push_back({numbers[0], numbers[1], doc});
+      std::memcpy(numbers, value.data(), std::min(value.size(), sizeof numbers));
+      if (!field_.no_index) numbers_.push_back({numbers[0], numbers[1], doc});
+      if (is_first && value.size() > sizeof numbers) AddSortKey(doc, value.substr(sizeof numbers));
       if (is_first && field_.type == FieldType::kNumeric) index_.sort_numbers[doc] = numbers[0];
     } else {
       if (is_first) AddSortKey(doc, value);
       if (field_.no_index) return 0;
-      position_ = is_first ? 0 : position_ + 1;  // The gap keeps a phrase within one value.
-      if (field_.type == FieldType::kText) return AddWords(doc, value);
+      if (field_.type == FieldType::kText) {
+        position_ = *position + (is_first ? 0 : kValueDistance - 1);
+        const uint32_t words = AddWords(doc, value);
+        *position = position_;
+        return words;
+      }
       AddTags(doc, value);
     }
     return 0;
   }
+
+  void AddOriginal(DocId doc, std::string_view text) { index_.AddOriginal(doc, text); }
 
   FieldIndex Build() && {
     std::sort(numbers_.begin(), numbers_.end());
@@ -192,7 +203,7 @@ class FieldBuilder {
 
   void AddSortKey(DocId doc, std::string_view value) {
     scratch_ = HasCutSortKeys(field_) ? value.substr(0, kTextSortKeyBytes) : value;
-    if (field_.sortable && !field_.unnormalized && !field_.case_sensitive) ToLowerCase(&scratch_);
+    if (schema_.SortsInLowerCase(field_)) ToLowerCase(&scratch_);
     index_.sort_ranks[doc] = sort_keys_.Intern(scratch_);
   }
 
@@ -314,6 +325,7 @@ class FieldMerger {
       const auto [part, old] = origins_[doc];
       if (parts_[part]->present.Has(old)) index_.present.Add(doc);
       if (!index_.sort_numbers.empty()) index_.sort_numbers[doc] = parts_[part]->sort_numbers[old];
+      if (const auto original = parts_[part]->FindOriginal(old)) index_.AddOriginal(doc, *original);
     }
     if (field_.type == FieldType::kVector) {
       MergeVectors();
@@ -321,8 +333,8 @@ class FieldMerger {
       MergeNumbers();
     } else {
       MergeTerms();
-      MergeSortKeys();
     }
+    if (!index_.sort_ranks.empty()) MergeSortKeys();
     return std::move(index_);
   }
 
@@ -424,6 +436,31 @@ class FieldMerger {
   FieldIndex index_;
 };
 
+// Returns Segment::top_frequency of each document. A word may occur in several fields.
+std::vector<float> FindTopFrequencies(const Schema& schema, std::span<const FieldIndex> fields,
+                                      size_t docs, StopCheck& stop) {
+  const Strings none = {};
+  std::vector<const Strings*> terms;
+  terms.reserve(fields.size());
+  for (const FieldIndex& index : fields)
+    terms.push_back(index.has_positions ? &index.terms : &none);
+  std::vector<float> top(docs);
+  std::vector<std::pair<size_t, double>> latest(docs);  // A word's number and its frequency.
+  size_t word = 0;
+  MergeStrings(terms, stop, [&](std::string_view, std::span<const PartItem> places) {
+    ++word;
+    for (const PartItem place : places) {
+      const double weight = schema.fields[place.part].weight;
+      fields[place.part].ForEachPosting(place.item, [&](DocId doc, std::string_view positions) {
+        if (latest[doc].first != word) latest[doc] = {word, 0.0};
+        latest[doc].second += weight * static_cast<double>(CountPositions(positions));
+        top[doc] = std::max(top[doc], static_cast<float>(latest[doc].second));
+      });
+    }
+  });
+  return top;
+}
+
 void DeriveStems(const std::string& language, FieldIndex* index, StopCheck& stop) {
   Strings stems;
   std::vector<std::pair<uint32_t, uint32_t>> order;  // Positions in `stems` and in the terms.
@@ -470,7 +507,7 @@ size_t ShrinkFieldIndex(FieldIndex& index) {
          index.sort_keys.Shrink() + ShrinkVector(index.sort_ranks) +
          ShrinkVector(index.entry_docs) + ShrinkVector(index.numbers) +
          ShrinkVector(index.longitudes) + ShrinkVector(index.sort_numbers) +
-         ShrinkVector(index.floats);
+         ShrinkVector(index.floats) + ShrinkVector(index.original_docs) + index.originals.Shrink();
 }
 
 // Estimates the peak of the memory that the FieldBuilders take for the values of one document.
@@ -532,6 +569,17 @@ size_t Strings::Shrink() {
   return bytes_.size() + ShrinkVector(ends_);
 }
 
+std::optional<std::string_view> FieldIndex::FindOriginal(DocId doc) const {
+  const auto found = std::ranges::lower_bound(original_docs, doc);
+  if (found == original_docs.end() || *found != doc) return std::nullopt;
+  return originals[static_cast<size_t>(found - original_docs.begin())];
+}
+
+void FieldIndex::AddOriginal(DocId doc, std::string_view text) {
+  original_docs.push_back(doc);
+  originals.Add(text);
+}
+
 Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
                                                       std::span<const Document> documents,
                                                       StopCheck& stop) {
@@ -548,8 +596,12 @@ Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
   std::vector<Due> dues;
   for (DocId doc = 0; doc < sorted.size(); ++doc) {
     uint32_t words = 0;
-    sorted[doc]->ForEachValue(
-        [&](size_t field, std::string_view value) { words += builders[field].Add(doc, value); });
+    uint32_t position = 0;
+    sorted[doc]->ForEachValue([&](size_t field, std::string_view value) {
+      words += builders[field].Add(doc, value, &position);
+    });
+    sorted[doc]->ForEachOriginal(
+        [&](size_t field, std::string_view text) { builders[field].AddOriginal(doc, text); });
     KIWI_RETURN_IF_ERROR(stop.status());
     segment.AddDocument(sorted[doc]->key, sorted[doc]->slot, sorted[doc]->digest(), words);
     dues.push_back(sorted[doc]->due);
@@ -558,6 +610,7 @@ Result<std::shared_ptr<const Segment>> Segment::Build(const Schema& schema,
     segment.fields_.push_back(std::move(builder).Build());
     KIWI_RETURN_IF_ERROR(stop.status());
   }
+  segment.top_frequencies_ = FindTopFrequencies(schema, segment.fields_, sorted.size(), stop);
   return std::move(segment).Finish(schema, std::move(dues), stop);
 }
 
@@ -567,6 +620,7 @@ size_t Segment::BuildBytes(const Schema& schema, std::span<const Document> docum
   for (const Document& document : documents) {
     bytes += sizeof(Document) + 2 * document.key.size();
     BuildEstimator estimator(document.values.size());
+    document.ForEachOriginal([&](size_t, std::string_view text) { bytes += 32 + 3 * text.size(); });
     document.ForEachValue([&](size_t field, std::string_view value) {
       bytes += estimator.BytesOf(schema.fields[field], field, value);
     });
@@ -593,6 +647,7 @@ Result<std::shared_ptr<const Segment>> Segment::Merge(const Schema& schema,
       new_docs[part][doc] = static_cast<DocId>(origins.size());
       origins.push_back({part, doc});
       segment.AddDocument(key, old.slot(doc), old.digest(doc), old.words(doc));
+      segment.top_frequencies_.push_back(old.top_frequency(doc));
       dues.push_back(
           (parts[part].expiries != nullptr ? *parts[part].expiries : old.expiries_).Of(doc));
     }
@@ -622,8 +677,10 @@ Result<std::shared_ptr<const Segment>> Segment::Finish(const Schema& schema, std
                                                        StopCheck& stop) && {
   expiries_ = Expiries(std::move(dues));
   if (total_words_ == 0) words_.clear();
+  top_frequencies_.resize(words_.size());
   memory_bytes_ = sizeof(Segment) + keys_.Shrink() + ShrinkVector(slots_) + ShrinkVector(digests_) +
-                  expiries_.memory_bytes() + ShrinkVector(words_) + ShrinkVector(fields_);
+                  expiries_.memory_bytes() + ShrinkVector(words_) + ShrinkVector(top_frequencies_) +
+                  ShrinkVector(fields_);
   for (size_t i = 0; i < fields_.size(); ++i) {
     const Field& field = schema.fields[i];
     FieldIndex& index = fields_[i];

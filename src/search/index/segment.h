@@ -70,6 +70,8 @@ class Segment {
   // These count the indexed words of all TEXT fields.
   uint32_t words(DocId doc) const { return words_.empty() ? 0 : words_[doc]; }
   uint64_t total_words() const { return total_words_; }
+  // Returns the weighted occurrences of the document's most frequent word.
+  float top_frequency(DocId doc) const { return words_.empty() ? 0 : top_frequencies_[doc]; }
 
  private:
   Segment() = default;
@@ -81,7 +83,9 @@ class Segment {
   std::vector<uint16_t> slots_;
   std::vector<Digest> digests_;
   Expiries expiries_;
-  std::vector<uint32_t> words_;  // Empty if no document has a word.
+  // These two are empty if no document has a word.
+  std::vector<uint32_t> words_;
+  std::vector<float> top_frequencies_;
   std::vector<FieldIndex> fields_;
   uint64_t total_words_ = 0;
   size_t memory_bytes_ = 0;

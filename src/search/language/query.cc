@@ -252,11 +252,7 @@ class QueryParser {
   }
   void CheckField(uint16_t position, FieldType type) {
     const Field& field = schema_.fields[position];
-    if (field.type != type) {
-      FailAt(fmt::format("Expected a {} field", NameOf(type)), field.name);
-    } else if (field.no_index) {
-      Fail(Refusal("Field `{}` has NOINDEX and cannot be searched", field.name));
-    }
+    if (field.type != type) FailAt(fmt::format("Expected a {} field", NameOf(type)), field.name);
   }
   const Field& OnlyField(const Scope& scope, FieldType type) {
     if (scope.size() != 1) FailSyntax();
@@ -482,7 +478,7 @@ class QueryParser {
     do {
       CountClause();
       Clause& tag = any.children.emplace_back(Clause{.kind = Kind::kWildcard, .fields = scope});
-      tag.scored = static_cast<int>(query_.scored_clauses++);
+      if (syntax_.scores_tags) tag.scored = static_cast<int>(query_.scored_clauses++);
       if (Take("w'")) {
         tag.text = Pattern(/*lower=*/!field.case_sensitive);
         continue;

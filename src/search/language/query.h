@@ -117,6 +117,7 @@ struct Syntax {
   std::vector<uint16_t> fields;  // The fields of the words without one. Empty: all TEXT fields.
   std::optional<uint32_t> slop;  // These are the defaults of each intersection.
   bool in_order = false;
+  bool scores_tags = true;  // Otherwise TAG clauses only filter.
   ParseLimits limits;
 };
 

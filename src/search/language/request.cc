@@ -190,9 +190,10 @@ Status ResolveSort(std::string_view name, Request* request) {
   if (!request->sort->field) {
     return Refusal("Property `{}` not loaded nor in schema", name.substr(0, 64));
   }
-  const FieldType type = request->schema->fields[*request->sort->field].type;
-  if (type != FieldType::kGeo && type != FieldType::kVector) return {};
-  return Unsupported(fmt::format("SORTBY a {} field", NameOf(type)));
+  const Field& field = request->schema->fields[*request->sort->field];
+  if (field.type == FieldType::kGeo && !field.sortable)
+    return Unsupported("SORTBY a GEO field without SORTABLE");
+  return field.type == FieldType::kVector ? Unsupported("SORTBY a VECTOR field") : Status();
 }
 
 }  // namespace
@@ -258,8 +259,15 @@ Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Reques
   return true;
 }
 
-Status CheckScorer(const Request& request) {
-  return request.scorer == Request().scorer ? Status() : Unsupported("SCORER " + request.scorer);
+Status ResolveScorer(Request* request) {
+  if (request->scorer == "BM25") {
+    request->scoring = Scoring::kLegacyBm25;
+  } else if (request->scorer == "TFIDF") {
+    request->scoring = Scoring::kTfIdf;
+  } else if (request->scorer != "BM25STD") {
+    return Unsupported("SCORER " + request->scorer);
+  }
+  return {};
 }
 
 Status SetQuery(std::string_view text, const Syntax& syntax, Request* request) {
@@ -292,7 +300,7 @@ Result<Request> ParseRequest(std::shared_ptr<const Schema> schema,
     query.filter = {.kind = Clause::Kind::kAnd, .children = std::move(pending.restrictions)};
   }
   if (request.with_scores || (!request.sort && !query.nearest && request.limit != 0))
-    KIWI_RETURN_IF_ERROR(CheckScorer(request));
+    KIWI_RETURN_IF_ERROR(ResolveScorer(&request));
   if (request.sort) KIWI_RETURN_IF_ERROR(ResolveSort(pending.sort_name, &request));
   if (pending.returned) {
     KIWI_RETURN_IF_ERROR(

@@ -39,6 +39,8 @@ struct Highlight {
   std::string close = "</b>";
 };
 
+enum class Scoring : uint8_t { kStandardBm25, kLegacyBm25, kTfIdf };
+
 struct SortOrder {
   std::optional<size_t> field;  // A position in the schema, or unset for the distance.
   bool descending = false;
@@ -61,6 +63,7 @@ struct Request {
   std::optional<std::vector<ReturnedField>> returned;  // Unset for the whole document.
   std::vector<std::string> distance_names;             // The names that return the distance.
   std::string scorer = "BM25STD";
+  Scoring scoring = Scoring::kStandardBm25;
   std::optional<Highlight> highlight;
   bool all_json_matches = false;  // From dialect 3 on, a path returns the array of its matches.
   // Set by an aggregation. Each returned value of JSON begins with kJsonNumber or kJsonText.
@@ -84,8 +87,9 @@ Status AdmitArguments(std::span<const std::string_view> args, const ParseLimits&
 // Reads the values of an option that these commands share. Returns false for any other option.
 Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Request* request,
                               Syntax* syntax);
-// Call this only if scores affect the reply. redis-py names TFIDF in every aggregation.
-Status CheckScorer(const Request& request);
+// Sets `request->scoring`. Call this only if scores affect the reply, because libraries also name
+// scorers in queries that need none.
+Status ResolveScorer(Request* request);
 // Sets `request->query`.
 Status SetQuery(std::string_view text, const Syntax& syntax, Request* request);
 // Returns nullopt if `source` cannot name anything in a document.

@@ -80,6 +80,10 @@ struct Schema {
   std::optional<size_t> Find(std::string_view name) const;
   // `word` must be in lower case.
   bool IsStopword(std::string_view word) const;
+  // Returns true if the field is sorted in lower case. In JSON, SORTABLE implies UNF.
+  bool SortsInLowerCase(const Field& field) const {
+    return !on_json && field.sortable && !field.unnormalized && !field.case_sensitive;
+  }
 
   bool on_json = false;
   std::vector<std::string> prefixes;  // Never empty. Without PREFIX it holds "".

@@ -65,6 +65,16 @@ def test_a_golden_archive_replays(release, start_node):
     assert_data(start_node({"restore-from": release / "saved" / "archive"}), release / "saved")
 
 
+@pytest.mark.parametrize("release", FROZEN, ids=name_of)
+def test_golden_indexes_can_be_altered(release, start_node):
+    """FT.ALTER fails unless this build prints a stored definition exactly as its author did."""
+    node = start_node({"restore-from": release / "saved" / "backup"})
+    for index in ("hashes", "documents"):
+        before = ok(node.command("FT.SEARCH", index, "*", "NOCONTENT"))
+        ok(node.command("FT.ALTER", index, "SCHEMA", "ADD", "$.added", "AS", "added", "TAG", "SORTABLE"))
+        assert node.command("FT.SEARCH", index, "-@added:{x}", "NOCONTENT") == before
+
+
 @pytest.mark.parametrize("release", RELEASES, ids=name_of)
 def test_a_golden_backup_restores(release, start_node):
     node = start_node({"restore-from": release / "saved" / "backup"})

@@ -160,11 +160,42 @@ def test_pipelines_as_libraries_write_them(filled):
     def rows(*words):
         return ok(filled.command("FT.AGGREGATE", "i", *words))[1:]
     assert rows("red", "SCORER", "TFIDF", "TIMEOUT", "500.0", "LOAD", 1, "@n", "LIMIT", 1, 1) == [[b"n", b"2"]]
-    assert "TFIDF" in error_of(filled.command("FT.AGGREGATE", "i", "red", "SCORER", "TFIDF", "ADDSCORES"))
+    assert "DISMAX" in error_of(filled.command("FT.AGGREGATE", "i", "red", "SCORER", "DISMAX", "ADDSCORES"))
     assert "parentheses" in error_of(filled.command("FT.SEARCH", "i", "@t:red|@u:hat"))
     assert error_of(filled.command("FT.ALTER", "i", "SCHEMA", "ADD", "INDEXMISSING", "x", "TAG"))
     ok(filled.command("FT.ALTER", "i", "SCHEMA", "ADD", "g", "AS", "s", "TEXT", "SORTABLE"))
     assert rows("@n:[1 1]", "SORTBY", 1, "@s", "LOAD", 1, "@s") == [[b"s", b"Sport,sale"]]
+
+
+def test_tfidf_and_bm25_weigh_frequencies_and_distances(client):
+    ok(client.command(*"FT.CREATE i SCHEMA t TEXT WEIGHT 2 u TEXT".split()))
+    for key, t, u in (("near", "tea", "cup"), ("far", "cup pot", "pot pot tea"), ("other", "jug", "lid")):
+        ok(client.command("HSET", key, "t", t, "u", u))
+
+    def scores(query, scorer):
+        reply = ok(client.command("FT.SEARCH", "i", query, "SCORER", scorer, "WITHSCORES", "NOCONTENT"))
+        return pytest.approx({key.decode(): float(score) for key, score in pairs(reply[1:]).items()})
+    assert scores("lid", "TFIDF") == {"other": 2 * 1 / 2}
+    assert scores("tea", "TFIDF") == {"near": 2 / 2, "far": 1 / 4}
+    both = 2 / (2 + 2.4) + 1 / (1 + 2.4)
+    for query in ("tea cup", "tea|absent|cup", "tea ~cup"):  # In `far`, the words are 4 positions apart.
+        assert scores(query, "TFIDF") == {"near": 3 / 2, "far": 3 / 4 / 4}
+        assert scores(query, "BM25") == {"near": both, "far": both / 4}
+
+
+@pytest.mark.parametrize("kind, value, clause", [("TEXT", "w%d", "w*"), ("TAG", "w%d", "{w1}"),
+                                                 ("NUMERIC", "%d", "[0 9]"), ("GEO", "%d,1", "[1 1 900 km]")])
+def test_a_noindex_field_sorts_but_never_matches(client, kind, value, clause):
+    ok(client.command("FT.CREATE", "i", "SCHEMA", "f", kind, "SORTABLE", "NOINDEX"))
+    client.pipeline([("HSET", "d:1", "f", value % 2), ("HSET", "d:2", "f", value % 1)])
+    assert (found(client, f"@f:{clause}"), found(client, f"-@f:{clause}")) == ("", "12")
+    assert client.command("FT.SEARCH", "i", "*", "NOCONTENT", "SORTBY", "f") == [2, b"d:2", b"d:1"]
+
+
+def test_only_a_large_slop_reaches_across_the_texts_of_an_array(client):
+    ok(client.command(*"FT.CREATE i ON JSON SCHEMA $[*] AS t TEXT".split()))
+    ok(client.command("JSON.SET", "d:1", "$", '["red", "hat"]'))
+    assert [found(client, "red hat", "SLOP", slop) for slop in (98, 99)] == ["", "1"]
 
 
 def test_slop_takes_a_large_segment_in_parts(node):

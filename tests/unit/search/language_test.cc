@@ -67,9 +67,14 @@ TEST(SearchLanguageTest, RefusesBadSchemas) {
   }
 }
 
+// FT.ALTER compares the printed form with the one that version 0.11 has stored.
+TEST(SearchLanguageTest, DoesNotStoreImpliedUnf) {
+  EXPECT_EQ(PrintSchema(*SchemaOf("ON JSON SCHEMA $.s TAG SORTABLE")).back(), "SORTABLE");
+}
+
 TEST(SearchLanguageTest, RefusesBadRequests) {
   const auto schema = SchemaOf(
-      "SCHEMA t TEXT g TAG n NUMERIC x TAG NOINDEX p GEO "
+      "SCHEMA t TEXT g TAG n NUMERIC p GEO "
       "v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2");
   const std::pair<std::string, std::string> cases[] = {
       {"(x", "Syntax error at offset 2"},
@@ -78,7 +83,6 @@ TEST(SearchLanguageTest, RefusesBadRequests) {
       {"@n:[1 nan]", "Syntax error"},
       {"@zz:{a}", "Unknown field"},
       {"@g:word", "Expected a TEXT field"},
-      {"@x:{a}", "NOINDEX"},
       {"@g:{\"\"}", "INDEXEMPTY"},
       {"ismissing(@g)", "INDEXMISSING"},
       {"@p:[0 0 1 parsec]", "Invalid GeoFilter unit"},
@@ -88,7 +92,7 @@ TEST(SearchLanguageTest, RefusesBadRequests) {
       {"*=>[KNN 10001 @v $v]\tPARAMS\t2\tv\t1234", "from 0 to 10000"},
       {"x=>{$phonetic:true}", "$phonetic is not supported"},
       {"x\tSUMMARIZE", "SUMMARIZE is not supported"},
-      {"x\tSCORER\tTFIDF", "SCORER TFIDF is not supported"},
+      {"x\tSCORER\tDISMAX", "SCORER DISMAX is not supported"},
       {"x\tLIMIT\t0\t1000001", "LIMIT exceeds maximum of 1000000"},
       {"x\tSORTBY\tzz", "Property `zz` not loaded nor in schema"},
       {Repeated("(", 100'000), "limited to 256 levels"},
