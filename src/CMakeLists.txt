@@ -91,6 +91,7 @@ kiwi_library(storage LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
 kiwi_library(config OFF_PATH LIBRARIES kiwi_storage deps::inih)
 kiwi_library(net LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
 kiwi_library(keyspace LIBRARIES kiwi_config deps::lz4 deps::simdjson)
+target_link_libraries(kiwi_keyspace PRIVATE deps::re2)
 # simdjson's header takes seconds to compile, so keep it from the other sources of a unity build.
 set_source_files_properties(keyspace/json/parser.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON SKIP_PRECOMPILE_HEADERS ON)
 kiwi_library(commands LIBRARIES kiwi_keyspace kiwi_net deps::lua)

@@ -21,6 +21,7 @@
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/json/path.h"
 #include "keyspace/records.h"
 #include "keyspace/write_checksum.h"
 
@@ -217,7 +218,9 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
     return true;
   }
   if (options_.run != nullptr) {
-    if (!IsDeterministic(*command)) options_.run->deterministic = false;
+    if (!IsDeterministic(*command) ||
+        (command->spec->group == Group::kJson && std::ranges::any_of(args, json::MayHavePattern)))
+      options_.run->deterministic = false;
     const uint64_t held = options_.run->held.bits();
     if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
       return GiveUp(ScriptRun::End::kOtherKeys);

@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/value.h"
 
@@ -56,11 +57,19 @@ inline constexpr int64_t kJsonShortWork = 8192;
 inline constexpr int64_t kJsonShortBytes = 1 << 20;
 inline constexpr int64_t kJsonWorkPerByte = 4;
 
+// Only a call that is not logged has a session.
+inline json::Patterns JsonPatterns(const Context& ctx) {
+  if (ctx.session != nullptr) return json::Patterns::kAllowed;
+  return ctx.db.access().feature_level >= keyspace::kLevelOfVersion12 ? json::Patterns::kRefused
+                                                                      : json::Patterns::kUnknown;
+}
+
 inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
   const auto bytes = static_cast<int64_t>(arg_bytes);
   const Budget budget = BudgetWith(ctx, {.work = kJsonShortWork, .growth = kJsonShortBytes});
   json::Meter meter(budget.work_left(), budget.growth_left());
   meter.Grant(kJsonWorkPerByte * bytes, 4 * bytes);
+  meter.set_patterns(JsonPatterns(ctx));
   return meter;
 }
 

@@ -86,6 +86,7 @@ class DocumentReader {
     locked_work_left_ += kElementWork + static_cast<int64_t>(copied);
     const int64_t allowed = std::min(locked_work_left_, kJsonShortWork);
     json::Meter little(allowed, kJsonShortBytes);
+    little.set_patterns(JsonPatterns(ctx_));
     const bool answered = TryAnswer(answer_, {args_, root, little, ctx_.reply});
     locked_work_left_ -= std::min(little.work_done(), allowed);
     if (answered) return true;

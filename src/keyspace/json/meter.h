@@ -12,6 +12,13 @@
 
 namespace kiwi::json {
 
+// How Path::Parse treats the operator =~ (pattern.h).
+enum class Patterns : uint8_t {
+  kUnknown,  // Refused with the error of version 0.11, which a logged script may have stored.
+  kRefused,
+  kAllowed,  // Only for operations that run on a single node.
+};
+
 // Counts work in units of about 5 ns, and memory in bytes. All charges follow from the documents
 // and the arguments, so every node stops at the same step. Once a charge has failed, all later ones
 // fail too, and the results of the operations must be discarded. Not thread-safe.
@@ -74,6 +81,9 @@ class Meter {
     return !exhausted_;
   }
 
+  Patterns patterns() const { return patterns_; }
+  void set_patterns(Patterns patterns) { patterns_ = patterns; }
+
  private:
   int64_t work_max_;
   int64_t work_granted_ = 0;
@@ -81,6 +91,7 @@ class Meter {
   int64_t bytes_left_;
   bool exhausted_ = false;
   bool refused_ = false;
+  Patterns patterns_ = Patterns::kUnknown;
   memory::Reservation* reservation_ = nullptr;
   int64_t bytes_left_unreserved_ = 0;  // bytes_left_ at the call of ReserveFrom.
 };

@@ -8,6 +8,7 @@
 
 #include "base/numbers.h"
 #include "keyspace/json/parser.h"
+#include "keyspace/json/pattern.h"
 
 namespace kiwi::json {
 namespace {
@@ -217,11 +218,29 @@ class PathParser {
         Wrap(*op, out);
         return ParseValue(&out->operands.emplace_back());
       }
-      if (rest_.starts_with("=~")) return Fail(kNoPatterns);
+      if (rest_.starts_with("=~")) return ParseMatch(negated, out);
       if (out->op != Op::kExists) return Fail("a comparison");
     }
     if (negated) Wrap(Op::kNot, out);
     return true;
+  }
+
+  // Parses "=~" and its pattern. *out is the left operand.
+  bool ParseMatch(bool negated, Expression* out) {
+    if (meter_.patterns() == Patterns::kUnknown) return Fail(kNoPatterns);
+    if (meter_.patterns() == Patterns::kRefused)
+      return Fail(
+          "a comparison, because writes and replicated scripts cannot use regular expressions");
+    if (negated) return Fail("parentheses around the negated test");
+    if (!RequireValue(out)) return false;
+    EatBetweenBlanks("=~");
+    Wrap(Op::kMatches, out);
+    Expression& operand = out->operands.emplace_back();
+    if (!ParseValue(&operand)) return false;
+    if (operand.op != Op::kLiteral) return true;
+    const Value text(operand.literal.data());
+    return text.kind() != Kind::kString || Pattern(text.payload(), &meter_).valid() ||
+           Fail("a regular expression in the syntax of RE2 that is not too large");
   }
 
   std::optional<Op> EatComparison() {
@@ -268,7 +287,9 @@ class PathParser {
       out->op = name == "count" ? Op::kCount : Op::kValue;
       if (!Nested(&PathParser::ParseQuery, out)) return false;
     } else {
-      return Fail(name == "match" || name == "search" ? kNoPatterns : "length, count or value");
+      const bool is_pattern = name == "match" || name == "search";
+      return Fail(is_pattern && meter_.patterns() == Patterns::kUnknown ? kNoPatterns
+                                                                        : "length, count or value");
     }
     EatWhile(IsPathBlank);
     return Eat(")") || Fail("')'");

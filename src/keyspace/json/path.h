@@ -2,6 +2,7 @@
 //
 // A JSONPath begins with "$" and follows RFC 9535, without match() and search(). As in Redis, a dot
 // may precede a bracket, and a name after a dot may contain more characters, as in "$.[0].a-b".
+// A filter may also test a string with =~, if the meter allows patterns.
 // Every other path is a legacy path, which omits the "$" or the "$.", and in which "." is the root.
 #pragma once
 
@@ -29,6 +30,9 @@ bool IsLegacyPath(std::string_view text);
 inline bool IsRootPath(std::string_view text) { return text == "$" || text == "."; }
 // Returns true only if the path has at most one match. May return false for such a path too.
 bool IsPlainPath(std::string_view text);
+inline bool MayHavePattern(std::string_view text) {
+  return text.find("=~") != std::string_view::npos;
+}
 
 // A parsed path, which does not refer to its text. Any number of threads may use it at once.
 class Path {

@@ -53,6 +53,7 @@ struct Expression {
     kLessOrEqual,
     kGreater,
     kGreaterOrEqual,
+    kMatches,  // The operator =~.
     // These have a value, or nothing.
     kLiteral,
     kValue,  // The only match of `query`.

@@ -1,12 +1,15 @@
 // Evaluates paths. Only filters recurse, so the stack does not grow with the depth of a document.
 #include <algorithm>
 #include <array>
+#include <map>
 #include <span>
 #include <string>
+#include <string_view>
 #include <unordered_map>
 #include <utility>
 
 #include "keyspace/json/path.h"
+#include "keyspace/json/pattern.h"
 
 namespace kiwi::json {
 namespace {
@@ -180,11 +183,24 @@ class Evaluator {
     std::string right_number;
     std::optional<Value> left = Evaluate(test.operands[0], current, &left_number);
     std::optional<Value> right = Evaluate(test.operands[1], current, &right_number);
+    if (test.op == Op::kMatches) return left && right && HasPattern(*left, *right);
     if (test.op == Op::kEqual || test.op == Op::kNotEqual)
       return Same(left, right) == (test.op == Op::kEqual);
     if (test.op == Op::kGreater || test.op == Op::kGreaterOrEqual) std::swap(left, right);
     if (left && right && Less(*left, *right)) return true;
     return (test.op == Op::kLessOrEqual || test.op == Op::kGreaterOrEqual) && Same(left, right);
+  }
+
+  // As in Redis, a malformed pattern from the document matches nothing.
+  bool HasPattern(Value text, Value pattern) {
+    constexpr size_t kCachedMax = 8;
+    if (text.kind() != Kind::kString || pattern.kind() != Kind::kString ||
+        !meter_.Spend(pattern.payload().size()))
+      return false;
+    if (patterns_.size() == kCachedMax && !patterns_.contains(pattern.payload()))
+      patterns_.erase(patterns_.begin());
+    return patterns_.try_emplace(pattern.payload(), pattern.payload(), &meter_)
+        .first->second.Finds(text.payload());
   }
 
   bool Same(std::optional<Value> a, std::optional<Value> b) {
@@ -221,6 +237,7 @@ class Evaluator {
   const Value root_;
   Meter& meter_;
   std::unordered_map<const Query*, Found> absolute_;
+  std::map<std::string_view, Pattern> patterns_;  // The keys point into the path or the document.
 };
 
 }  // namespace

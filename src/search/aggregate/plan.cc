@@ -375,6 +375,7 @@ class PlanParser {
         column.source = Source::kIndex;
     }
     KIWI_ASSIGN_OR_RETURN(const size_t added, AddColumn(std::move(column)));
+    KIWI_RETURN_IF_ERROR(CheckPatterns(schema_, source, syntax_.limits));
     if (auto returned = ResolveReturned(plan_.searches[0].schema, source, name)) {
       // Each search gets a copy.
       KIWI_RETURN_IF_ERROR(syntax_.limits.Charge(3 * returned->identifier.size()));

@@ -11,6 +11,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/memory_account.h"
 #include "keyspace/json/meter.h"
 #include "search/language/arguments.h"
 #include "search/language/text.h"
@@ -173,6 +174,7 @@ Status ParseReturned(Arguments args, const ParseLimits& limits, Request* request
     if (!names.insert(name).second) continue;
     if (request->schema->on_json)
       KIWI_RETURN_IF_ERROR(limits.Charge(kParsedBytesPerByte * source.size()));
+    KIWI_RETURN_IF_ERROR(CheckPatterns(*request->schema, source, limits));
     if (NamesDistance(request->query, source)) {
       request->distance_names.emplace_back(name);
     } else if (auto field = ResolveReturned(request->schema, source, name)) {
@@ -208,6 +210,17 @@ bool Request::keeps_order() const {
   return !query.nearest || !sort || (!sort->field && !sort->descending);
 }
 
+Status CheckPatterns(const Schema& schema, std::string_view source, const ParseLimits& limits) {
+  if (!schema.on_json || !source.starts_with('$') || !json::MayHavePattern(source)) return {};
+  memory::Reservation reservation(memory::Use::kQueries);
+  json::Meter meter(/*work=*/20'000'000, json::Meter::kBytesMax);
+  meter.set_patterns(json::Patterns::kAllowed);
+  meter.ReserveFrom(&reservation);
+  const Result<json::Path> path = json::Path::Parse(source, meter);
+  if (meter.refused()) return QueryLacksMemory();
+  return limits.expired && limits.expired(limits.timeout_ms) ? QueryTimedOut() : path.status();
+}
+
 std::optional<ReturnedField> ResolveReturned(const std::shared_ptr<const Schema>& schema,
                                              std::string_view source, std::string_view name) {
   ReturnedField returned{std::string(name), std::string(source), nullptr};
@@ -218,6 +231,7 @@ std::optional<ReturnedField> ResolveReturned(const std::shared_ptr<const Schema>
   } else if (schema->on_json) {
     if (!source.starts_with('$')) return std::nullopt;
     json::Meter meter = json::Meter::Unlimited();  // kReturnedBytesMax bounds the work.
+    meter.set_patterns(json::Patterns::kAllowed);
     Result<json::Path> path = json::Path::Parse(source, meter);
     if (!path) return std::nullopt;
     returned.path = std::make_shared<const json::Path>(std::move(*path));

@@ -92,6 +92,9 @@ Result<bool> ParseQueryOption(const std::string& option, Arguments& args, Reques
 Status ResolveScorer(Request* request);
 // Sets `request->query`.
 Status SetQuery(std::string_view text, const Syntax& syntax, Request* request);
+// Fails if `source` is a path whose patterns are malformed or too costly. Call this before passing
+// a client's text to ResolveReturned.
+Status CheckPatterns(const Schema& schema, std::string_view source, const ParseLimits& limits);
 // Returns nullopt if `source` cannot name anything in a document.
 std::optional<ReturnedField> ResolveReturned(const std::shared_ptr<const Schema>& schema,
                                              std::string_view source, std::string_view name);

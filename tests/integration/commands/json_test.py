@@ -6,6 +6,7 @@ import pytest
 import redis
 
 from testing import replication
+from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
 from testing.resp import as_dict, encode, error_of, ok
 from testing.wait import wait_until
@@ -145,6 +146,36 @@ def test_bad_input_changes_nothing(start_node):
     ]:
         assert error in error_of(client.command(*command)), shlex.join(map(str, command))[:100]
     assert client.command("DEBUG", "DIGEST") == before
+
+
+def test_a_filter_matches_patterns(client):
+    woods = [{"s": "Red Oak", "p": "k$"}, {"s": "pine 2", "p": "("}, {"s": 2}, {"s": "é"}, {"s": "a" * 100_000}]
+    ok(client.command("JSON.SET", "k", "$", json.dumps([wood | {"id": n} for n, wood in enumerate(woods)])))
+    for test, ids in (('@.s =~ "(?i)oak"', [0]), ("@.s=~'oak'", []), (r'@.s =~ "\\d"', [1]), ('@.s =~ "^.$"', [3]),
+                      ("@.s =~ @.p", [0]), ('!(@.s =~ "")', [2]), ("@.s =~ 2", []), ('@.s =~ "(a+)+b"', []),
+                      ("||".join(f'@.s =~ "{n}"' for n in range(20)), [1])):
+        assert json.loads(ok(client.command("JSON.GET", "k", f"$[?({test})].id"))) == ids, test
+    assert client.command("JSON.MGET", "k", "none", "$[?@.s =~ 'pi'].id") == [b"[1]", None]
+    for error, pattern in (("RE2", "("), ("RE2", "a" * 9000), (OVER_BUDGET, "[ab]{1000}" * 20)):
+        assert error in error_of(client.command("JSON.GET", "k", f"$[?@.s =~ '{pattern}']"))
+    ok(client.command("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$[0].s", "TAG"))
+    for command, option in (("FT.SEARCH", "RETURN"), ("FT.AGGREGATE", "LOAD")):
+        assert client.command(command, "i", "*", option, 3, "$[?@.s =~ 'pi'].id", "AS", "id")[-1] == [b"id", b"1"]
+        assert "RE2" in error_of(client.command(command, "i", "*", option, 1, "$[?@.s =~ '(']"))
+
+
+def test_patterns_are_refused_in_all_that_other_nodes_run(start_cluster):
+    path, read = "$[?@ =~ 'a']", "return redis.call('JSON.GET', KEYS[1], ARGV[1])"
+    with start_cluster(STEADY).followers()[0].client() as client:
+        ok(client.command("JSON.SET", "k", "$", '["a","b"]'))
+        for command in (("JSON.DEL", "k", path), ("JSON.SET", "k", path, 1),
+                        ("EVAL", f"redis.call('INCR', 'n') {read}", 1, "k", path)):
+            assert "regular expressions" in error_of(client.command(*command))
+        assert "Invalid JSONPath" in error_of(client.command("FT.CREATE", "i", "ON", "JSON", "SCHEMA", path, "TAG"))
+        for command in (("JSON.GET", "k", path), ("EVAL", read, 1, "k", path)):
+            assert client.pipeline([command, ("INCR", "n"), command])[::2] == [b'["a"]'] * 2
+        for command in (("JSON.GET", "k", path), ("EVAL_RO", read, 1, "k", path)):
+            assert client.pipeline([("MULTI",), ("INCR", "n"), command, ("EXEC",)])[-1][1] == b'["a"]'
 
 
 def test_a_small_budget_allows_passes_over_a_large_document(start_node):

@@ -183,6 +183,7 @@ def documents(n):
     yield Data("text", call("JSON.SET text $ []"), *[call("JSON.ARRAPPEND text $", '"' + "x" * n(MB) + '"')] * 8)
     yield Data("ones", call("JSON.SET ones $", [1] * n(10_000)))
     yield Form("JSON.GET text")
+    yield Form("JSON.GET with a large pattern", call("JSON.GET text", '$[?@=~"' + "x{0,999}" * n(1000) + '"]'))
     yield Form("JSON.TYPE deep $..*..*..*..*..*")
     yield Form("JSON.GET with a long INDENT", call("JSON.GET deep INDENT", " " * n(40_000)))
     yield Form("JSON.RESP of one element", call("JSON.RESP text", f"${[0] * n(300)}"))
