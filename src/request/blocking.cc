@@ -161,7 +161,16 @@ size_t BlockedClients::DueBefore(const BlockedQueue& queue, const Batch& batch, 
   // Only the first matters: while it waits, others are due whatever the key has.
   const bool behind = !queue.clients.empty() &&
                       (!batch.wait.waited() || queue.clients.begin()->first < batch.wait.place_);
+  // Withdrawn clients return on different threads, so only one at a time may propose its own pop.
+  if (batch.wait.withdrawn_ ? behind || queue.in_flight != 0 : behind && AwaitsWithdrawn(queue))
+    return kDemandMax;
   return behind ? due + waiters_.at(queue.clients.begin()->second).demand : due;
+}
+
+bool BlockedClients::AwaitsWithdrawn(const BlockedQueue& queue) {
+  if (queue.clients.empty()) return false;
+  const Waiter& first = waiters_.at(queue.clients.begin()->second);
+  return first.batch == nullptr && first.demand != 0;
 }
 
 BlockedQueue* BlockedClients::FindQueue(int db, std::string_view key,
@@ -346,9 +355,15 @@ void BlockedClients::OnDatabaseChanged(int db) {
   const keyspace::Db contents(*keyspace_, db, {});
   for (auto& [key, queues] : of_db->second) {
     for (BlockedQueue& queue : queues) {
-      // The stream may have been replaced, so its readers must check their ids and groups again.
-      if (queue.blocking->type == keyspace::Type::kStream) queue.recheck = true;
       OnNewValue(queue, contents.FindNoTouch(key));
+      // The stream may have been replaced, so its readers must check their ids again. They do so in
+      // any order, so a consumer group that has entries is served instead.
+      if (queue.blocking->type == keyspace::Type::kStream &&
+          (queue.blocking->queue == nullptr || queue.servable == 0)) {
+        queue.recheck = true;
+        Wake(queue);
+      }
+      database_changed_ |= queue.woken;
     }
   }
 }
@@ -383,6 +398,9 @@ std::vector<Batch*> BlockedClients::TakeServable(int64_t now_ms) {
       queue.woken = false;
       DropIfIdle(queue);
     }
+    // All keys have changed at once, and a client may pop another key than the one that woke it.
+    if (std::exchange(database_changed_, false))
+      std::ranges::sort(served, {}, [](const Batch* batch) { return batch->wait.place_; });
     woken_queues_.clear();
     woken_.store(false, std::memory_order_relaxed);
   }
@@ -418,6 +436,7 @@ void BlockedClients::ServeInOrder(BlockedQueue& queue, int64_t now_ms, std::vect
     }
   }
   for (auto next = queue.clients.begin(); next != queue.clients.end() && any_left();) {
+    if (AwaitsWithdrawn(queue)) return NoteYielding(queue);  // Its pop wakes the queue again.
     const uint64_t id = next++->second;
     offer(id, waiters_.at(id).demand);
   }
@@ -532,6 +551,9 @@ void BlockedClients::OnYieldTimer(const BlockedQueue& like) {
       return;
     if (runtime_.NowNs() < queue->yielding_since_ns + kYieldNs) return NoteYielding(*queue);
     queue->yielding_since_ns = 0;
+    // This node's own clients are only slow, and must not be overtaken.
+    if (queue->woken || queue->in_flight != 0 || AwaitsWithdrawn(*queue))
+      return NoteYielding(*queue);
     DropTurns(*queue);
     const size_t free = queue->servable - std::min(queue->servable, queue->in_flight);
     const std::vector<uint64_t> ids = FirstClients(*queue, free);

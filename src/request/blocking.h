@@ -96,8 +96,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Ends the client's wait and resumes its batch. BlockedWait::end() then returns `end`. Does
   // nothing if the client is not waiting.
   void End(uint64_t client_id, WaitEnd end) KIWI_EXCLUDES(mu_);
-  // Gives the client's batch to the caller, who must submit it again. The client keeps its place
-  // meanwhile. Returns false if it is not waiting.
+  // Gives the client's batch to the caller, who must submit it again at once. Until then,
+  // the clients after it are not served. Returns false if it is not waiting.
   bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
   // Resumes the batches for which `selects` returns true, in order of arrival. `selects` runs under
   // the lock.
@@ -157,6 +157,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Returns the elements that are due to others before the batch's client.
   size_t DueBefore(const BlockedQueue& queue, const Batch& batch, int64_t now_ms)
       KIWI_REQUIRES(mu_);
+  // Returns true if the queue's first client is withdrawn, and will take elements when it returns.
+  bool AwaitsWithdrawn(const BlockedQueue& queue) KIWI_REQUIRES(mu_);
   // Takes a waiting client out of its queues, and counts its demand as in flight from `queue`.
   Batch* Serve(BlockedQueue& queue, uint64_t client_id) KIWI_REQUIRES(mu_);
   void ServeInOrder(BlockedQueue& queue, int64_t now_ms, std::vector<Batch*>* served,
@@ -199,6 +201,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   std::vector<BlockedQueue*> woken_queues_ KIWI_GUARDED_BY(mu_);
   uint64_t last_place_ KIWI_GUARDED_BY(mu_) = 0;
   bool any_paused_ KIWI_GUARDED_BY(mu_) = false;
+  bool database_changed_ KIWI_GUARDED_BY(mu_) = false;  // Since the last TakeServable.
 };
 
 // --- blocking commands ---

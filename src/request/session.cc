@@ -151,7 +151,8 @@ void Session::Pump(int64_t now_ns) {
   if (state_.closed() || connection_ == nullptr || moving_ || connection_->suspended()) return;
   const bool replies_left = batch_.outcome.deferred.pending();
   if (!replies_left && (state_.closing() || path_.dispatcher.draining())) return;
-  if (MustAwaitReader()) return AwaitReader(now_ns);
+  // A blocked client that has moved here holds up its queue until it is submitted.
+  if (MustAwaitReader() && !batch_.next_has_blocked()) return AwaitReader(now_ns);
   EndUnread(now_ns);
   if (batch_.finished() && !replies_left) {
     // The loop may not have been notified yet of messages that were queued before these requests
@@ -291,7 +292,7 @@ void Session::CloseSoon(std::string_view reason) {
 // --- moving between loops ---
 
 void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
-  // Another client can overtake a blocked one that is in transit. Rebalancing does not justify
+  // A blocked client that is in transit holds up its queue. Rebalancing does not justify
   // that, because a blocked client causes no load.
   if (in_flight_ && !paused_ && !(services_.loops->IsDraining(loop()) && StopBlocking())) {
     move_wanted_ = true;

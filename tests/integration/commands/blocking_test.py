@@ -319,6 +319,45 @@ def test_rebalancing_leaves_blocked_clients_in_their_queue(start_node):
         assert [int(client.read()[1]) for client in clients] == list(range(40))
 
 
+def test_blocked_clients_keep_their_order_while_the_pool_shrinks(node, client):
+    def resize(threads):
+        return ("CONFIG", "SET", *(word for option in THREADS for word in (option, threads)))
+    for _ in range(40):
+        ok(client.command(*resize(4)))
+        workers = [waiting(node, "BLPOP", "q", 0) for _ in range(12)]
+        assert client.pipeline([resize(1), ("RPUSH", "q", *range(12))]) == ["OK", 12]
+        assert [int(worker.read()[1]) for worker in workers] == list(range(12))
+
+
+def test_swapdb_serves_clients_of_several_keys_in_order(node):
+    keys = [f"q{i}" for i in range(20)]
+    node.command("RPUSH", "shared", *range(20), db=1)
+    for key in keys:
+        node.command("RPUSH", key, "unused", db=1)
+    workers = [waiting(node, "BLPOP", "shared", key, 0) for key in keys]
+    ok(node.command("SWAPDB", 0, 1))
+    assert [int(worker.read()[1]) for worker in workers] == list(range(20))
+
+
+def test_swapdb_serves_a_consumer_group_in_order(start_node):
+    node = start_node(THREADS)
+    for db in (0, 1):
+        ok(node.command("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM", db=db))
+    ids = [node.command("XADD", "s", "*", "f", "v", db=1) for _ in range(20)]
+    workers = [waiting(node, "XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "COUNT", 1, "STREAMS", "s", ">") for _ in ids]
+    operator = node.client()
+    ok(operator.command("SWAPDB", 0, 1))
+    assert operator.command("XPENDING", "s", "g")[0] == len(ids)
+    assert [worker.read()[0][1][0][0] for worker in workers] == ids
+
+
+def test_a_client_keeps_its_turn_when_a_pipelined_script_takes_the_element(node, client):
+    first, second = (waiting(node, "BLPOP", "q", 0) for _ in range(2))
+    _, taken = client.pipeline([("RPUSH", "q", "a"), ("EVAL", "return redis.call('LPOP', 'q')", 0)])
+    client.command("RPUSH", "q", "b", "c")
+    assert first.read()[1] + second.read()[1] == (b"bc" if taken else b"ab")
+
+
 def test_a_snapshot_serves_the_blocked_clients_of_a_follower(start_cluster):
     cluster = start_cluster(STEADY | FAULTS | {"raft.leader-wait-ms": 60_000})
     leader, follower = cluster.leader(), cluster.followers()[0]
