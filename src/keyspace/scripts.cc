@@ -36,6 +36,41 @@ size_t BytesOfLibrary(const StoredLibrary& library) {
   return bytes;
 }
 
+constexpr std::string_view kLuaNameBytes = "abcdefghijklmnopqrstuvwxyz0123456789._";
+
+// Returns true if a Lua expression, and not a statement, must follow `text`.
+bool PrecedesExpression(std::string_view text) {
+  constexpr std::string_view kWords[] = {"return", "if",  "elseif", "and",
+                                         "or",     "not", "while",  "until"};
+  for (;;) {  // Skip blanks and comments.
+    text = text.substr(0, text.find_last_not_of(" \t\r\n") + 1);
+    const size_t comment = text.find("--", text.rfind('\n') + 1);
+    if (comment == std::string_view::npos) break;
+    text = text.substr(0, comment);
+  }
+  if (text.empty()) return false;
+  return std::string_view("=,({[+-*/%^<>.").find(text.back()) != std::string_view::npos ||
+         std::ranges::count(kWords, text.substr(text.find_last_not_of(kLuaNameBytes) + 1)) != 0;
+}
+
+// Looks for calls like `n = redis.call('publish', 'user:' .. id, m)` in lower-case `text`.
+bool CountsOtherChannels(std::string_view text) {
+  constexpr std::string_view kName = "publish";
+  for (size_t at = text.find(kName); at != std::string_view::npos; at = text.find(kName)) {
+    std::string_view before = text.substr(0, std::min(at, text.rfind('(', at)));
+    before =
+        before.substr(0, before.find_last_not_of(kLuaNameBytes, before.find_last_not_of(' ')) + 1);
+    text.remove_prefix(at + kName.size());
+    if (!text.starts_with('\'') && !text.starts_with('"')) continue;
+    std::string channel(text.substr(1, 32));
+    std::erase_if(channel, [](char c) { return c == ' ' || (c >= '0' && c <= '9'); });
+    if (!channel.starts_with(",keys[],") && !channel.starts_with(",argv[],") &&
+        PrecedesExpression(before))
+      return true;
+  }
+  return false;
+}
+
 struct ScriptImage {
   std::string_view sha;
   uint32_t flags = 0;
@@ -56,6 +91,7 @@ StoredProgram::StoredProgram(std::string_view t, std::shared_ptr<ProgramHabits> 
     : id(NextProgramId()),
       text(t),
       mentions_publish(AsciiLower(t).find("publish") != std::string::npos),
+      counts_other_channels(mentions_publish && CountsOtherChannels(AsciiLower(t))),
       habits(shared != nullptr ? std::move(shared) : std::make_shared<ProgramHabits>()) {}
 
 // --- scripts ---

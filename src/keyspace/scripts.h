@@ -42,7 +42,9 @@ struct StoredProgram {
   explicit StoredProgram(std::string_view t, std::shared_ptr<ProgramHabits> shared = nullptr);
   const uint64_t id;  // unique for this text within the process
   const std::string text;
-  const bool mentions_publish;                  // The text contains "publish", in any case.
+  const bool mentions_publish;  // The text contains "publish", in any case.
+  // The text seems to use the reply of a PUBLISH whose channel is not simply in KEYS or ARGV.
+  const bool counts_other_channels;
   const std::shared_ptr<ProgramHabits> habits;  // Never null.
 };
 

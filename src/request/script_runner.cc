@@ -217,7 +217,8 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
                                                        Args args,
                                                        const ScriptTarget& target) const {
   const std::string receivers = commands::ReceiverCounts::Encode(
-      *pubsub_, MayPublish(args, target) ? commands::ScriptInputs(args) : Args());
+      *pubsub_, MayPublish(args, target) ? commands::ScriptInputs(args) : Args(),
+      target.program != nullptr && target.program->counts_other_channels);
   ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
   return commands::LoggedScriptArgs(

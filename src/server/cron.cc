@@ -3,6 +3,7 @@
 #include <string>
 
 #include "base/memory_usage.h"
+#include "keyspace/feature_level.h"
 #include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
@@ -47,6 +48,9 @@ void Cron::Tick() {
   parts_.cluster_config.Maintain();
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
+  const raft::Node& node = parts_.engine->node();
+  const bool relays = !node.is_leader() && node.feature_level() >= keyspace::kLevelOfVersion12;
+  parts_.pubsub.FetchUnheard(relays ? node.leader() : raft::kNoNode);
   parts_.invalidations.Maintain();
   parts_.feed.Maintain(now_ms);
   if (!parts_.dispatcher.draining()) LogWallClock();

@@ -116,6 +116,15 @@ std::set<raft::NodeId> PeerCalls::connected() const {
   return up_;
 }
 
+std::vector<raft::NodeId> PeerCalls::unheard() const {
+  std::vector<raft::NodeId> members;
+  MutexLock lock(mu_);
+  for (const raft::NodeId peer : others_) {
+    if (!greeted_.contains(peer)) members.push_back(peer);
+  }
+  return members;
+}
+
 // --- receiving ---
 
 void PeerCalls::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string payload) {

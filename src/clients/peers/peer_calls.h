@@ -96,6 +96,8 @@ class PeerCalls final : public rpc::Server, public rpc::Client<raft::NodeId> {
   }
   // Returns the peers to which a stream is up.
   std::set<raft::NodeId> connected() const KIWI_EXCLUDES(mu_);
+  // Returns the other members whose stream to this node is down.
+  std::vector<raft::NodeId> unheard() const KIWI_EXCLUDES(mu_);
   // Returns the bytes that wait to be sent to `to`, so that a sender can pace itself.
   size_t unsent(raft::NodeId to) const { return wire_->Unsent(to, kRpcKind); }
 

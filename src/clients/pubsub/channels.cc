@@ -163,6 +163,16 @@ std::vector<SubscriberCount> Channels::List(SubscriptionKind kind) const {
   return list;
 }
 
+bool Channels::VisitCounts(commands::PubsubView::CountVisitor visit) const {
+  ReaderLock lock(mu_);
+  for (size_t i = 0; i < tables_.size(); ++i) {
+    for (const auto& [name, channel] : tables_[i]) {
+      if (!visit(static_cast<SubscriptionKind>(i), name, channel.subscribers.size())) return false;
+    }
+  }
+  return true;
+}
+
 Channels::Queues Channels::FindSubscribers(
     FunctionRef<bool(std::string_view, bool)> matches) const {
   Queues queues;

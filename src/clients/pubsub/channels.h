@@ -91,6 +91,8 @@ class Channels {
   size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the subscribed names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
+  // Implements PubsubView::VisitCounts for this node.
+  bool VisitCounts(commands::PubsubView::CountVisitor visit) const KIWI_EXCLUDES(mu_);
   // FindSubscribers returns the push queues of all clients with a subscription for which `matches`
   // returns true. `matches` runs under mu_.
   using Queues = std::unordered_set<std::shared_ptr<connection::PushQueue>>;

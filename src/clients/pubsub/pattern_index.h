@@ -3,10 +3,11 @@
 //
 // A pattern is filed under its anchor: its literal prefix or its literal suffix, whichever is
 // longer. A search takes one lookup for each distinct anchor length. A pattern with wildcards at
-// both ends has an empty anchor, so it is tried for every channel.
+// both ends is filed under its longest literal part, which is looked up at each offset.
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <map>
 #include <set>
 #include <string_view>
@@ -27,19 +28,17 @@ class PatternIndex {
   void ForEachMatch(std::string_view channel, FunctionRef<void(std::string_view)> visit) const;
 
  private:
+  enum class Side : uint8_t { kBegin, kEnd, kAnywhere };
   // The position of an anchor within a pattern or a channel.
   struct Position {
     size_t length = 0;
-    bool at_end = false;
+    Side side = Side::kBegin;
 
-    std::string_view In(std::string_view text) const {
-      return text.substr(at_end ? text.size() - length : 0, length);
-    }
     auto operator<=>(const Position&) const = default;
   };
   using AnchorAndPattern = std::pair<std::string_view, std::string_view>;
 
-  static Position FindAnchor(std::string_view pattern);
+  static std::pair<Side, std::string_view> FindAnchor(std::string_view pattern);
 
   std::map<Position, std::set<AnchorAndPattern>> patterns_;
 };

@@ -22,8 +22,16 @@ struct KeyMiss {
   static auto Fields(auto& m) { return std::tie(m.channel, m.text); }
 };
 
+struct CountsQuery {
+  raft::NodeId member = raft::kNoNode;
+  uint64_t known_version = 0;
+
+  static auto Fields(auto& q) { return std::tie(q.member, q.known_version); }
+};
+
 constexpr rpc::Notice<KeyMiss> kKeyMiss("pubsub.keymiss");
 constexpr rpc::Notice<CountsUpdate> kCounts("pubsub.counts");
+constexpr rpc::Method<CountsQuery, RelayedCounts> kCountsOf{"pubsub.counts-of", 2s};
 
 }  // namespace
 
@@ -34,6 +42,13 @@ struct CountsUpdate {
   static auto Fields(auto& u) { return std::tie(u.replaces_all, u.counts); }
 };
 
+struct RelayedCounts {
+  uint64_t version = 0;
+  CountsUpdate update = {};  // Empty if the caller knows the version.
+
+  static auto Fields(auto& r) { return std::tie(r.version, r.update); }
+};
+
 Pubsub::Pubsub(bool counts_all_nodes, peers::PeerCalls* peers)
     : counts_all_nodes_(counts_all_nodes), peers_(*peers) {
   peers_.Serve(kKeyMiss, [this](const KeyMiss& miss) {
@@ -41,6 +56,10 @@ Pubsub::Pubsub(bool counts_all_nodes, peers::PeerCalls* peers)
     connection::PushQueue::Wake();
   });
   peers_.Serve(kCounts, std::bind_front(&Pubsub::OnCounts, this));
+  peers_.Serve(
+      kCountsOf,
+      [this](const CountsQuery& query) { return RelayCounts(query.member, query.known_version); },
+      peers_.service());
   peers_.Watch({.on_up = std::bind_front(&Pubsub::OnPeerUp, this),
                 .on_down = std::bind_front(&Pubsub::OnPeerDown, this),
                 .on_silent = std::bind_front(&Pubsub::OnPeerSilent, this)});
@@ -81,6 +100,13 @@ bool Pubsub::AnySubscribers() const {
     return std::ranges::any_of(node.second.by_kind,
                                [](const auto& names) { return !names.empty(); });
   });
+}
+
+bool Pubsub::VisitCounts(CountVisitor visit) const {
+  if (!channels_.VisitCounts(visit)) return false;
+  ReaderLock lock(counts_mu_);
+  return !counts_all_nodes_ ||
+         std::ranges::all_of(counts_, [&](const auto& node) { return node.second.Visit(visit); });
 }
 
 uint64_t Pubsub::Deliver(SubscriptionKind kind, std::string_view channel,
@@ -232,26 +258,85 @@ bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& cou
 
 // --- from other nodes ---
 
-void Pubsub::OnCounts(raft::NodeId from, CountsUpdate update) {
-  WriterLock lock(counts_mu_);
-  Counts& counts = counts_[from];
-  if (update.replaces_all) counts = {};
+void Pubsub::Counts::Apply(CountsUpdate update) {
+  if (update.replaces_all) *this = {};
   for (SubscriberCount& channel : update.counts) {
-    auto& names = counts.by_kind[static_cast<size_t>(channel.kind)];
+    auto& names = by_kind[static_cast<size_t>(channel.kind)];
     const bool is_pattern = channel.kind == SubscriptionKind::kPattern;
     if (channel.count != 0) {
       const auto [stored, added] = names.insert_or_assign(std::move(channel.name), channel.count);
-      if (added && is_pattern) counts.patterns.Add(stored->first);
+      if (added && is_pattern) patterns.Add(stored->first);
     } else if (const auto found = names.find(channel.name); found != names.end()) {
-      if (is_pattern) counts.patterns.Remove(found->first);
+      if (is_pattern) patterns.Remove(found->first);
       names.erase(found);
     }
   }
 }
 
+bool Pubsub::Counts::Visit(CountVisitor visit) const {
+  for (size_t i = 0; i < by_kind.size(); ++i) {
+    for (const auto& [name, count] : by_kind[i]) {
+      if (!visit(static_cast<SubscriptionKind>(i), name, count)) return false;
+    }
+  }
+  return true;
+}
+
+void Pubsub::OnCounts(raft::NodeId from, CountsUpdate update) {
+  WriterLock lock(counts_mu_);
+  Counts& counts = counts_[from];
+  counts.Apply(std::move(update));
+  counts.heard = true;
+  counts.version = ++last_version_;
+}
+
 void Pubsub::OnPeerSilent(raft::NodeId peer) {
   WriterLock lock(counts_mu_);
-  counts_.erase(peer);
+  counts_[peer].heard = false;  // FetchUnheard replaces or forgets the counts.
+}
+
+void Pubsub::FetchUnheard(raft::NodeId leader) {
+  if (fetches_ != 0) return;
+  std::vector<raft::NodeId> members = peers_.unheard();
+  if (!counts_all_nodes_ || leader == raft::kNoNode || std::ranges::count(members, leader) != 0)
+    members.clear();
+  std::vector<CountsQuery> queries;
+  queries.reserve(members.size());
+  {
+    WriterLock lock(counts_mu_);
+    std::erase_if(counts_, [&](const auto& node) {
+      return !node.second.heard && std::ranges::count(members, node.first) == 0;
+    });
+    for (const raft::NodeId member : members) queries.push_back({member, counts_[member].version});
+  }
+  fetches_ = queries.size();
+  for (const CountsQuery& query : queries)
+    peers_.Call(leader, kCountsOf, query, std::bind_front(&Pubsub::OnFetched, this, query.member));
+}
+
+Result<RelayedCounts> Pubsub::RelayCounts(raft::NodeId member, uint64_t known_version) const {
+  ReaderLock lock(counts_mu_);
+  const auto found = counts_.find(member);
+  if (found == counts_.end() || !found->second.heard)
+    return Status(StatusCode::kUnavailable, "this node does not hear the member either");
+  RelayedCounts reply{.version = found->second.version};
+  if (reply.version == known_version) return reply;
+  reply.update.replaces_all = true;
+  found->second.Visit([&](SubscriptionKind kind, std::string_view name, uint64_t count) {
+    reply.update.counts.push_back({kind, std::string(name), count});
+    return true;
+  });
+  return reply;
+}
+
+void Pubsub::OnFetched(raft::NodeId member, Result<RelayedCounts> reply) {
+  WriterLock lock(counts_mu_);
+  --fetches_;
+  Counts& counts = counts_[member];
+  // After a timeout, the last counts are still the best estimate.
+  if (counts.heard || reply.status().code() == StatusCode::kUnknownOutcome) return;
+  counts.Apply(reply.ok() ? std::move(reply->update) : CountsUpdate{.replaces_all = true});
+  if (reply.ok()) counts.version = reply->version;
 }
 
 void Pubsub::AddStats(metrics::Report& out) {

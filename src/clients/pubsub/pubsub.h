@@ -22,6 +22,8 @@
 #include "base/hash.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/random.h"
+#include "base/status.h"
 #include "clients/peers/peer_calls.h"
 #include "clients/pubsub/channels.h"
 #include "clients/pubsub/pattern_index.h"
@@ -32,6 +34,7 @@
 namespace kiwi::pubsub {
 
 struct CountsUpdate;
+struct RelayedCounts;
 
 // The class is thread-safe.
 class Pubsub final : public commands::PubsubView {
@@ -68,6 +71,7 @@ class Pubsub final : public commands::PubsubView {
                    std::string_view message) override;
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const override;
   bool AnySubscribers() const override;
+  bool VisitCounts(CountVisitor visit) const override;
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override;
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const override;
 
@@ -92,15 +96,24 @@ class Pubsub final : public commands::PubsubView {
   void TellChangesNow() KIWI_EXCLUDES(sending_mu_);
   // Resends counts that could not be sent. Call this a few times a second.
   void Maintain() KIWI_EXCLUDES(sending_mu_);
+  // Asks `leader` for the counts of the members that this node does not hear, since their
+  // subscribers still get its messages. Forgets those counts if `leader` is kNoNode. Call this a
+  // few times a second.
+  void FetchUnheard(raft::NodeId leader) KIWI_EXCLUDES(counts_mu_);
 
   void AddStats(metrics::Report& out);
 
  private:
   struct Counts {
+    void Apply(CountsUpdate update);
+    bool Visit(CountVisitor visit) const;
+
     std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
                commands::kSubscriptionKinds>
         by_kind;
     PatternIndex patterns;  // Points to keys in by_kind.
+    bool heard = false;     // The peer itself keeps the counts up to date.
+    uint64_t version = 0;   // From last_version_ of the node that hears the peer.
   };
 
   // Delivers the message to this node's subscribers, and returns their number.
@@ -116,6 +129,9 @@ class Pubsub final : public commands::PubsubView {
   void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);
   void OnCounts(raft::NodeId from, CountsUpdate update) KIWI_EXCLUDES(counts_mu_);
+  Result<RelayedCounts> RelayCounts(raft::NodeId member, uint64_t known_version) const
+      KIWI_EXCLUDES(counts_mu_);
+  void OnFetched(raft::NodeId member, Result<RelayedCounts> reply) KIWI_EXCLUDES(counts_mu_);
 
   const bool counts_all_nodes_;
   peers::PeerCalls& peers_;
@@ -125,9 +141,11 @@ class Pubsub final : public commands::PubsubView {
   bool own_records_ = false;  // Applier only.
   std::atomic<uint64_t> dropped_{0};
   std::atomic<bool> any_uninformed_{false};  // A peer may be missing from informed_.
+  std::atomic<size_t> fetches_{0};           // Unanswered calls of FetchUnheard.
 
   mutable SharedMutex counts_mu_;
   std::map<raft::NodeId, Counts> counts_ KIWI_GUARDED_BY(counts_mu_);  // By peer.
+  uint64_t last_version_ KIWI_GUARDED_BY(counts_mu_) = EntropySeed();
 
   mutable SharedMutex peers_mu_;
   std::vector<raft::NodeId> up_ KIWI_GUARDED_BY(peers_mu_);

@@ -10,6 +10,7 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/coding.h"
+#include "base/glob.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
@@ -271,7 +272,8 @@ void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& r
   const SubscriptionKind kind = PublishedKind(command);
   ctx_.keyspace.TellPublished(kind == SubscriptionKind::kShardChannel, args[1], args[2],
                               /*counts=*/false);
-  reply.Integer(static_cast<int64_t>(receivers_.Find(kind, args[1])));
+  reply.Integer(static_cast<int64_t>(
+      receivers_.Find(kind, args[1], ctx_.db.access().feature_level, budget())));
 }
 
 void ScriptHost::Select(Args args, resp::ReplyWriter& reply) {
@@ -332,10 +334,44 @@ constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
 // The first byte of the encoded counts whenever there are subscribers. It ensures that the encoding
 // is not empty, because an empty encoding means that there are none.
 constexpr char kAnySubscribers = '+';
+constexpr size_t kSubscriptionListBytesMax = 16 << 10;
+
+// Returns an empty string if the list is too long.
+std::string EncodeSubscriptionList(const PubsubView& pubsub) {
+  std::string list;
+  const bool fits =
+      pubsub.VisitCounts([&](SubscriptionKind kind, std::string_view name, uint64_t count) {
+        if (list.size() + name.size() > kSubscriptionListBytesMax) return false;
+        PutFixed(&list, static_cast<uint8_t>(kind));
+        PutLengthPrefixed(&list, name);
+        PutVarint(&list, count);
+        return true;
+      });
+  return fits ? list : std::string();
+}
+
+uint64_t CountInSubscriptionList(std::string_view list, SubscriptionKind kind,
+                                 std::string_view channel, Budget& budget) {
+  uint64_t receivers = 0;
+  size_t steps = list.size();
+  uint8_t listed = 0;
+  std::string_view name;
+  uint64_t count = 0;
+  while (GetFixed(&list, &listed) && GetLengthPrefixed(&list, &name) && GetVarint(&list, &count)) {
+    if (listed == static_cast<uint8_t>(kind) && name == channel) receivers += count;
+    if (listed != static_cast<uint8_t>(SubscriptionKind::kPattern) ||
+        kind != SubscriptionKind::kChannel)
+      continue;
+    steps += channel.size();
+    if (GlobMatch(name, channel, /*ignore_case=*/false, &steps)) receivers += count;
+  }
+  budget.Spend({.work = static_cast<int64_t>(steps / 4)});
+  return receivers;
+}
 
 }  // namespace
 
-std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels) {
+std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels, bool lists_all) {
   if (!pubsub.AnySubscribers()) return {};
   std::string encoded(1, kAnySubscribers);
   for (const std::string_view channel : channels) {
@@ -343,14 +379,20 @@ std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels) {
     for (const SubscriptionKind kind : kPublishedKinds)
       PutVarint(&encoded, pubsub.Receivers(kind, channel));
   }
+  if (lists_all) encoded += EncodeSubscriptionList(pubsub);  // Version 0.11 ignores the list.
   return encoded;
 }
 
-uint64_t ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel) {
+uint64_t ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel,
+                              uint64_t feature_level, Budget& budget) {
   if (encoded_.empty()) return 0;
   if (!std::exchange(decoded_, true)) Decode();
   const auto found = counts_.find({kind, channel});
-  return found == counts_.end() ? 1 : found->second;
+  if (found != counts_.end()) return found->second;
+  if (subscriptions_.empty() || channel.size() > kChannelBytesMax ||
+      feature_level < keyspace::kLevelOfVersion12)
+    return 1;
+  return CountInSubscriptionList(subscriptions_, kind, channel, budget);
 }
 
 void ReceiverCounts::Decode() {
@@ -363,6 +405,7 @@ void ReceiverCounts::Decode() {
       counts_.insert({{kind, channel}, count});
     }
   }
+  subscriptions_ = in;
 }
 
 }  // namespace kiwi::commands

@@ -30,18 +30,19 @@ class ReceiverCounts {
  public:
   // Encodes the receiver counts for the log record. `channels` are the keys and arguments of the
   // call, any of which may name a channel. The result is empty if there are no subscriptions at
-  // all.
-  static std::string Encode(const PubsubView& pubsub, Args channels);
+  // all. With `lists_all`, it ends with a list of all subscriptions, unless that is too long.
+  static std::string Encode(const PubsubView& pubsub, Args channels, bool lists_all);
 
   // `encoded` must come from Encode, called either with the same `channels` or with an empty list.
   // Both arguments must outlive this object.
   ReceiverCounts(std::string_view encoded, Args channels)
       : encoded_(encoded), channels_(channels) {}
 
-  // Returns the exact count for a channel that Encode was given. For any other channel, returns 1
-  // if there is any subscription at all, so that a script never wrongly concludes that nobody
-  // listens.
-  uint64_t Find(SubscriptionKind kind, std::string_view channel);
+  // Returns the exact count if Encode was given the channel, or has listed all subscriptions.
+  // Otherwise returns 1 if there is any subscription at all, so that a script never wrongly
+  // concludes that nobody listens. Charges `budget` for searching the list.
+  uint64_t Find(SubscriptionKind kind, std::string_view channel, uint64_t feature_level,
+                Budget& budget);
 
  private:
   void Decode();
@@ -49,6 +50,7 @@ class ReceiverCounts {
   const std::string_view encoded_;
   const Args channels_;
   bool decoded_ = false;
+  std::string_view subscriptions_;  // The list within encoded_, or empty.
   std::map<std::pair<SubscriptionKind, std::string_view>, uint64_t> counts_;
 };
 

@@ -116,8 +116,12 @@ def test_publish_survives_broken_link_between_followers(nodes):
     subscriber = subscribe(other)
     for source, target in ((one, other), (other, one)):
         ok(one.command("FAULT.INJECT", "partition", "from", source.id, "to", target.id))
-    ok(one.command("PUBLISH", "news", "across"))
+    with subscribe(other):
+        wait_until("the leader relays the count", lambda: one.command("PUBSUB", "NUMSUB", "news")[1] == 2)
+        assert one.command("PUBLISH", "news", "across") == 2
     assert messages(subscriber, leader) == [b"across"]
+    other.kill()
+    wait_until("the count is forgotten", lambda: one.command("PUBLISH", "news", "unheard") == 0)
 
 
 def test_transaction_publishes_though_its_node_dies(nodes):

@@ -101,7 +101,7 @@ def test_the_arguments_of_a_script_are_not_matched_against_all_patterns(node, cl
         script = "redis.call('INCR', 'n') return redis.call('PUBLISH', ARGV[1], '')"
         assert client.pipeline([("EVAL", script, 0, *range(10**9, 10**9 + 1000))] * 20) == [0] * 20
         return node.processor_seconds() - before
-    patterns = [pattern for i in range(2000) for pattern in (f"user.{i}.*", f"*.user.{i}")]
+    patterns = [pattern for i in range(2000) for pattern in (f"user.{i}.*", f"*.user.{i}", f"*.u{i}.*", f"1*u{i}.*")]
     with subscriber(node, *patterns[::199], command="PSUBSCRIBE"):
         with_few = cost()
         with subscriber(node, *patterns, command="PSUBSCRIBE"):

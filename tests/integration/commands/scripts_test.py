@@ -217,8 +217,13 @@ def test_publish_in_a_script_counts_the_receivers_of_all_nodes(cluster):
         subscriber.command(*request)
     wait_until("the node knows all subscribers",
                lambda: (proposer.command("PUBLISH", "news", "m"), proposer.command("SPUBLISH", "news", "m")) == (2, 1))
-    assert proposer.command(*call) == [2, 0, 1, 1]
-    assert proposer.client().pipeline(in_multi(call, ("PUBLISH", "news", "m")))[-1] == [[2, 0, 1, 1], 2]
+    assert proposer.command(*call) == [2, 0, 1, 0]
+    assert proposer.client().pipeline(in_multi(call, ("PUBLISH", "news", "m")))[-1] == [[2, 0, 1, 0], 2]
+    built = "local n = redis.call('PUBLISH', 'n' .. ARGV[1], 'm') redis.call('RPUSH', 'counts', n) return n"
+    assert [proposer.command("EVAL", built, 0, rest) for rest in ("ews", "ote")] == [2, 1]
+    with proposer.client() as subscriber:
+        subscriber.command("SUBSCRIBE", "x" * 20_000)
+        assert proposer.command(*call) == [2, 0, 1, 1], "the subscriptions are too long for the log"
     proposer.kill()
     proposer.start()
     wait_equal(cluster.servers)

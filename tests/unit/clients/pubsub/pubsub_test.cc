@@ -140,6 +140,7 @@ TEST_F(PubsubTest, CountsSubscribersOfPeers) {
   one.TellChanges();
   EXPECT_EQ(two.Receivers(Kind::kChannel, "c"), 1u);
   calls_two.OnPeerSilent(1);
+  two.FetchUnheard(raft::kNoNode);
   EXPECT_EQ(two.Receivers(Kind::kChannel, "c"), 0u);
 }
 
