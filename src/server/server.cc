@@ -36,9 +36,13 @@ Status MeetPeers(Components& parts) {
 // the case just before a restart, and for up to three seconds after startup, while the node waits
 // for confirmation that its shard is up to date. A short replay is waited out in the same way.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
-  const bool awaits_check_in =
-      !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
-      parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs && HasOtherVoters(parts);
+  const request::ClientGate& gate = parts.client_gate;
+  // After the check-in, PING fails until the next health check, and libraries would back off.
+  const bool waits = (!gate.checked_in() && gate.state() == identity::State::kWaiting) ||
+                     (parts.options.cluster_enabled && gate.open() && !gate.PingError().empty());
+  const bool awaits_check_in = waits &&
+                               parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs &&
+                               HasOtherVoters(parts);
   return !awaits_check_in && !parts.membership.health.pauses_clients() &&
          !parts.membership.identity.ExpectsRestart();
 }

@@ -74,7 +74,7 @@ class MembershipAdmin {
   // Returns the state of the cluster for RAFT.STATUS. If `tls` is true, client addresses use the
   // TLS ports.
   ClusterReport Report(bool tls);
-  // Transfers the leadership to node `id`, or to the voter with the longest log if `id` is 0. Waits
+  // Transfers the leadership to node `id`, or to a voter that is up to date if `id` is 0. Waits
   // until another node has become the leader.
   Status TransferLeader(uint64_t id);
   // Like TransferLeader, but also works on a follower, which passes the request to the leader. A

@@ -71,10 +71,31 @@ Matches MatchesOf(const Core& core) {
 
 }  // namespace
 
+// Prefers the longest log, but avoids a node that has just restarted. Cluster clients reconnect to
+// it with a backoff, and valkey-glide holds redirected commands until its next attempt.
+NodeId Handover::ChooseSuccessor(const Core& core) const {
+  constexpr int64_t kBackoffNsMax = 10'000'000'000;
+  constexpr LogIndex kLagEntriesMax = 64;
+  const int64_t long_ago_ns = clock_->MonotonicNs() - kBackoffNsMax;
+  const auto back_since_ns = [&](NodeId id) {
+    const auto found = unreachable_ns_.find(id);
+    return found == unreachable_ns_.end() ? long_ago_ns : std::max(long_ago_ns, found->second);
+  };
+  const Matches matches = MatchesOf(core);
+  NodeId chosen = matches.best_voter;
+  for (const Core::PeerProgress& peer : core.GetProgress()) {
+    if (peer.id != core.id() && MayTakeOver(peer) &&
+        peer.match + kLagEntriesMax >= matches.best_match &&
+        back_since_ns(peer.id) < back_since_ns(chosen))
+      chosen = peer.id;
+  }
+  return chosen;
+}
+
 Status Handover::Transfer(NodeId target) {
   Status status(StatusCode::kUnavailable, "no other voter is reachable");
   driver_->Update([&](Core& core) {
-    if (target == kNoNode) target = MatchesOf(core).best_voter;
+    if (target == kNoNode) target = ChooseSuccessor(core);
     if (target != kNoNode) status = core.TransferLeadership(target);
   });
   return status;
@@ -83,11 +104,11 @@ Status Handover::Transfer(NodeId target) {
 void Handover::StepDown(int64_t timeout_ms) {
   NodeId target = kNoNode;
   // The target may be stopping too, as when a whole cluster shuts down.
-  const auto keep_or_replace_target = [&target](Core& core) {
+  const auto keep_or_replace_target = [this, &target](Core& core) {
     for (const Core::PeerProgress& peer : core.GetProgress()) {
       if (peer.id == target && MayTakeOver(peer)) return;
     }
-    target = MatchesOf(core).best_voter;
+    target = ChooseSuccessor(core);
     if (target != kNoNode) (void)core.TransferLeadership(target);
   };
   const bool ended = runtime::System().After(timeout_ms * 1ms).Poll([&] {
@@ -107,6 +128,9 @@ void Handover::Tick(bool short_of_space) {
     if (core.role() != Role::kLeader || core.votes_alone()) return;
     const int64_t now_ns = clock_->MonotonicNs();
     if (watch_.term != core.term()) watch_ = {.term = core.term(), .progress_ns = now_ns};
+    for (const Core::PeerProgress& peer : core.GetProgress()) {
+      if (peer.unreachable) unreachable_ns_[peer.id] = now_ns;
+    }
     ProbeIfStalled(core, now_ns);
     CheckDisk(core, now_ns, short_of_space);
   });

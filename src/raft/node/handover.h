@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 
 #include "base/clock.h"
@@ -60,8 +61,8 @@ class Handover {
   Handover(const NodeOptions& options, RaftDriver* driver, const Proposer* proposer, Clock* clock)
       : options_(options), driver_(driver), proposer_(proposer), clock_(clock) {}
 
-  // Starts a leadership transfer to `target`. If `target` is kNoNode, picks the voter with the
-  // longest log. Thread-safe.
+  // Starts a leadership transfer to `target`. If `target` is kNoNode, picks a voter that is up
+  // to date. Thread-safe.
   Status Transfer(NodeId target);
   // If this node is the leader, transfers the leadership and waits up to `timeout_ms` for that.
   // Returns as soon as no other voter is reachable. Thread-safe.
@@ -82,6 +83,8 @@ class Handover {
   };
 
   bool leads() const { return driver_->has_peers() && driver_->leader() == options_.core.id; }
+  // Returns kNoNode if no other voter is reachable.
+  NodeId ChooseSuccessor(const Core& core) const;
   void CheckDisk(Core& core, int64_t now_ns, bool short_of_space);
   void ProbeIfStalled(Core& core, int64_t now_ns);
 
@@ -90,6 +93,8 @@ class Handover {
   const Proposer* const proposer_;
   Clock* const clock_;
   Watch watch_;
+  // When each peer was last seen unreachable. Used only within RaftDriver::Update.
+  std::map<NodeId, int64_t> unreachable_ns_;
   std::optional<int64_t> left_as_slow_ns_;
 };
 

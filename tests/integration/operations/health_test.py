@@ -607,6 +607,32 @@ def test_a_migration_that_hangs_at_the_handover_is_reported(start_shards):
 # --- states that pass ---
 
 
+def test_a_restarted_member_of_a_shard_answers_ping_as_soon_as_reads(start_shards):
+    node = start_shards(2, 3, args=STEADY).clusters[1].followers()[0]
+    node.stop()
+    begin = time.monotonic()
+    node.start(wait=False)
+
+    def first_replies():
+        with contextlib.suppress(OSError), node.client() as client:
+            return client.pipeline([("DBSIZE",), ("PING",)])
+    size, pong = wait_until("the node accepts clients", first_replies)
+    held_back = time.monotonic() - begin < 3  # A slower start lets clients in at any moment.
+    assert pong == "PONG" or size != 0 or not held_back
+
+
+def test_a_leader_avoids_a_successor_that_has_just_restarted(start_cluster):
+    cluster = start_cluster(STEADY)
+    leader, (restarted, other) = cluster.wait_serving(), cluster.followers()
+    restarted.kill()
+    wait_until("the leader notices", lambda: "member-down" in conditions(leader))
+    begin = time.monotonic()
+    restarted.start()
+    cluster.wait_serving()
+    leader.stop()
+    assert cluster.leader() is other or time.monotonic() - begin > 10
+
+
 def test_no_ping_fails_during_a_handover_or_an_election(start_cluster):
     cluster = start_cluster({"raft.leader-wait-ms": 30_000})  # An election may take long on a busy machine.
     old, staying = cluster.wait_serving(), cluster.followers()
