@@ -284,8 +284,7 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
       stall && stall->ms > kStallWhileApplyingMs)
     busy = fmt::format("a command has held up all writes for {} ms: {}", stall->ms, stall->command);
   const bool everywhere = lua::ScriptWatch::busy_everywhere();
-  list_.Check(kSlowScript,
-              If(everywhere, "a script that writes has exceeded busy-reply-threshold"));
+  list_.Check(kSlowScript, If(everywhere, "a script that writes holds up all other commands"));
   list_.Check(kBusy, If(!everywhere, busy));
 
   const int64_t sync_ms = node.log_writer().sync_age_ns() / kNsPerMs;

@@ -259,8 +259,9 @@ def test_a_busy_script_fails_ping_until_it_is_killed():
     ended(node, "busy")
 
 
-def test_a_slow_script_that_writes_leaves_the_node_ready():
-    node = lone_node({"busy-reply-threshold": 50, "storage.apply-work-limit": 1 << 60})
+@pytest.mark.parametrize("threshold", [50, pytest.param(0, marks=pytest.mark.slow)])
+def test_a_slow_script_that_writes_leaves_the_node_ready(threshold):
+    node = lone_node({"busy-reply-threshold": threshold, "storage.apply-work-limit": 1 << 60})
     with node.client() as client:
         client.send(encode("EVAL", "redis.call('INCR', 'k') while true do end", 0))
         try:

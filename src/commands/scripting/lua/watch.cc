@@ -1,6 +1,6 @@
 #include "commands/scripting/lua/watch.h"
 
-#include <algorithm>
+#include <utility>
 
 #include "base/clock.h"
 #include "base/mutex.h"
@@ -9,6 +9,10 @@ namespace kiwi::lua {
 namespace {
 
 std::atomic<int64_t> g_threshold_ns{5000 * kNsPerMs};
+// A replicated call is slow after this time, even if the threshold is off. That must be earlier
+// than the health check reports a stall.
+constexpr int64_t kSlowReplicatedNs = 5000 * kNsPerMs;
+std::atomic<int> g_slow_replicated{0};
 
 struct List {
   Mutex mu;
@@ -29,7 +33,11 @@ Stop WatchedCall::Poll() {
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (begun_ns_ == 0) begun_ns_ = now_ns;
   const int64_t threshold_ns = g_threshold_ns.load(std::memory_order_relaxed);
-  if (threshold_ns == 0 || now_ns - begun_ns_ < threshold_ns) return Stop::kNone;
+  const bool busy = threshold_ns != 0 && now_ns - begun_ns_ >= threshold_ns;
+  if (!killable_ && (busy || now_ns - begun_ns_ >= kSlowReplicatedNs) &&
+      !std::exchange(slow_, true))
+    ++g_slow_replicated;
+  if (!busy) return Stop::kNone;
   MutexLock lock(Calls().mu);
   Calls().calls.push_back(this);
   listed_ = true;
@@ -38,18 +46,17 @@ Stop WatchedCall::Poll() {
 }
 
 WatchedCall::~WatchedCall() {
-  if (!listed_) return;
-  MutexLock lock(Calls().mu);
-  std::erase(Calls().calls, this);
-  ScriptWatch::busy_.fetch_sub(1);
+  if (listed_) {
+    MutexLock lock(Calls().mu);
+    std::erase(Calls().calls, this);
+    ScriptWatch::busy_.fetch_sub(1);
+  }
+  if (slow_) --g_slow_replicated;
 }
 
 void ScriptWatch::SetThresholdMs(int64_t ms) { g_threshold_ns.store(ms * kNsPerMs); }
 
-bool ScriptWatch::busy_everywhere() {
-  MutexLock lock(Calls().mu);
-  return !std::ranges::all_of(Calls().calls, [](WatchedCall* call) { return call->killable_; });
-}
+bool ScriptWatch::busy_everywhere() { return g_slow_replicated != 0; }
 
 std::string ScriptWatch::BusyError() {
   MutexLock lock(Calls().mu);

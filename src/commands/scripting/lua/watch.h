@@ -36,6 +36,7 @@ class WatchedCall {
   const bool killable_;
   int64_t begun_ns_ = 0;  // time of the first poll
   bool listed_ = false;
+  bool slow_ = false;  // Counts for ScriptWatch::busy_everywhere.
   std::atomic<bool> killed_{false};
 };
 
@@ -44,7 +45,7 @@ class ScriptWatch {
   static void SetThresholdMs(int64_t ms);
   // Returns true while commands are refused with BUSY.
   static bool busy() { return busy_.load(std::memory_order_relaxed) != 0; }
-  // Returns true if one of the busy scripts is a replicated call, which all nodes run.
+  // Returns true if a replicated call, which all nodes run, is busy or has run for seconds.
   static bool busy_everywhere();
   static std::string BusyError();
 
