@@ -20,7 +20,7 @@ class ParkedBatches {
   // Takes ownership of a batch whose request has returned Step::kPark.
   void Add(Batch& batch) KIWI_EXCLUDES(mu_);
   // Ends the client's wait, if it is parked with a deadline. Call this after marking the client as
-  // closed or unblocked.
+  // closed or unblocked, or repeatedly once its input has ended.
   void Interrupt(uint64_t client_id) { End(client_id, kAnyWait); }
 
  private:

@@ -622,6 +622,12 @@ void Session::Tick(int64_t now_ms) {
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
   ReserveUnsent();
   if (connection_->queued()) last_active_ms_ = now_ms;
+  // A client that has left gives up on a frozen slot. It may only have closed its sending side, so
+  // an ordinary handover gets time to end.
+  constexpr int64_t kHandoverMs = 100;
+  if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kHandoverMs &&
+      !record_->Has(connection::ClientRecord::kBlocked))
+    path_.parked.Interrupt(id());
   if (const ClientLimit limit = CheckProgress(now_ms); limit != ClientLimit::kNone)
     return CloseOver(limit);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);

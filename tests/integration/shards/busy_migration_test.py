@@ -2,6 +2,7 @@
 import itertools
 import json
 import re
+import socket
 import threading
 import time
 
@@ -11,7 +12,7 @@ from durability.random_state import StateBuilder
 from testing import command_generator as names
 from testing.cluster import STEADY
 from testing.paths import is_sanitized
-from testing.resp import RespError, encode, info, ok
+from testing.resp import RespError, encode, error_of, info, ok, unanswered
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.suites import by_depth
 from testing.upgrades import HOLD, LEVEL, finalize_upgrade, next_build, unpin
@@ -394,6 +395,19 @@ def test_each_key_expires_on_one_shard(start_shards):
         assert server.command("PUBLISH", "__keyevent@0__:expired", f"end:{server.port}") >= 1
         events += [key for key in iter(lambda: listener.read()[2], b"end:%d" % server.port) if key.startswith(b"{t}")]
     assert sorted(events) == sorted(keys)
+
+
+def test_a_client_that_leaves_stops_waiting_for_a_frozen_slot(start_shards):
+    source, target = start_shards(balanced=False).servers
+    ok(source.command("SET", "{t}", 0))
+    begin_paused(source, target, "frozen")
+    await_migration(source, "frozen")
+    staying, leaving = source.client(), source.client()
+    for client in (staying, leaving):
+        client.send(encode("INCR", "{t}"))
+    leaving.sock.shutdown(socket.SHUT_WR)
+    assert error_of(leaving.read()).startswith("TRYAGAIN")
+    assert unanswered(staying)
 
 
 # --- the cost of a write on the way to the target ---
