@@ -374,6 +374,17 @@ def test_many_random_writes_give_the_same_data_on_the_target(start_shards, seed)
 # --- events ---
 
 def test_each_key_expires_on_one_shard(start_shards):
+    """A migration is rolled back if the wall clock is set, so the check is then repeated."""
+    offset = time.time() - time.monotonic()
+    try:
+        check_expiry_during_migration(start_shards)
+    except AssertionError:
+        if abs(time.time() - time.monotonic() - offset) < 0.1:
+            raise
+        check_expiry_during_migration(start_shards)
+
+
+def check_expiry_during_migration(start_shards):
     shards = start_shards(balanced=False, args={"notify-keyspace-events": "Ex"})
     source, target = shards.leader(0), shards.leader(1)
     listeners = [server.client() for server in (source, target)]
