@@ -197,6 +197,12 @@ bool IsTrusted(const SessionState& session) {
   return session.follows() || (user.permissions.unrestricted() && user.name == acl::kDefaultUser);
 }
 
+std::string DeniedOptionError(const acl::AclPermissions& permissions, const Command& command,
+                              Args args, int db, bool in_multi) {
+  // The handler of a detached call checks the keys itself.
+  return in_multi || command.spec->detached ? "" : permissions.CheckOptions(command, args, db);
+}
+
 std::string DeniedInExecError(const acl::Denied& denied) {
   const std::string text =
       "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC "
@@ -276,8 +282,6 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   return std::nullopt;
 }
 
-// Makes the batch wait briefly for the changes that the leader has acknowledged. It continues even
-// if that fails.
 std::optional<Step> Authorizer::TryToCatchUp(Batch& batch) const {
   if (!MayAwaitLeader(batch)) return std::nullopt;
   if (batch.has_pending_writes()) return Step::kEndPass;
@@ -290,6 +294,24 @@ bool Authorizer::MayAwaitLeader(const Batch& batch) const {
   return pass.read_grant < ReadGrant::kQuorum && pass.login_wait == LoginWait::kNone &&
          !pass.reads_refused && gate_->open() && node_->leader() != raft::kNoNode &&
          !node_->ReadAllowed();
+}
+
+bool Authorizer::Permits(const SessionState& session, const Command& command, Args args,
+                         int db) const {
+  const acl::AclPermissions& permissions = session.user().permissions;
+  if (permissions.Check(command, args, db) ||
+      !DeniedOptionError(permissions, command, args, db, session.in_transaction()).empty())
+    return false;
+  if (!command.Is(Special::kExec) || !session.multi.can_exec()) return true;
+  db = session.db();
+  for (const QueuedCommands::Queued& queued : session.multi.queue.commands()) {
+    const std::vector<std::string_view> words = queued.Args();
+    if (permissions.Check(*queued.command, words, db) ||
+        !permissions.CheckOptions(*queued.command, words, db).empty())
+      return false;
+    db = queued.Selects(keyspace_->databases()).value_or(db);
+  }
+  return true;
 }
 
 std::string Authorizer::CheckLogin(SessionState& session, const Command& command) {
@@ -310,8 +332,7 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
       recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
   }
-  // The handler of a detached call checks the keys itself.
-  return in_multi || command.spec->detached ? "" : permissions.CheckOptions(command, args, db);
+  return DeniedOptionError(permissions, command, args, db, in_multi);
 }
 
 std::string Authorizer::Recheck(SessionState& session, const Command& command, Args args, int db) {
@@ -424,8 +445,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (const std::string error = CheckForm(session, request.command, args); !error.empty())
     return reject(error);
   const Command& command = *request.command;
-  if (const std::string error = CheckSession(batch, command, args); !error.empty())
-    return reject(error);
+  if (const std::optional<Step> step = AdmitSession(batch, request)) return step;
 
   // Check that this node is serving, and is the right node for the request.
   if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
@@ -557,35 +577,62 @@ Placement Admission::RecheckSlots(const Batch& batch, const Request& request) co
   return placement;
 }
 
-std::string Admission::CheckSession(Batch& batch, const Command& command, Args args) {
+std::optional<Step> Admission::AdmitSession(Batch& batch, Request& request) {
   SessionState& session = batch.session();
+  const Command& command = *request.command;
+  const auto reject = [&](std::string_view error) {
+    return recorder_->Reject(batch, request, error);
+  };
   const bool unrestricted = session.login.unrestricted();
   if (!unrestricted) {
     if (session.login.provisional()) authorizer_->ConfirmLogin(batch);
-    if (std::string error = Authorizer::CheckLogin(session, command); !error.empty()) return error;
+    if (const std::string error = Authorizer::CheckLogin(session, command); !error.empty()) {
+      if (const std::optional<Step> step = ConfirmDenial(batch, request)) return step;
+      return reject(error);
+    }
   }
-  if (lua::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) && !batch.next_has_blocked()) {
-    return lua::ScriptWatch::BusyError();
-  }
+  if (lua::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) && !batch.next_has_blocked())
+    return reject(lua::ScriptWatch::BusyError());
   if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
-    return "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
-           " command not allowed. If the enable-debug-command option is set to \"local\", you can "
-           "run it from a local connection, otherwise you need to set this option in the "
-           "configuration file, and then restart the server.";
+    return reject(
+        "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
+        " command not allowed. If the enable-debug-command option is set to \"local\", you can "
+        "run it from a local connection, otherwise you need to set this option in the "
+        "configuration file, and then restart the server.");
   }
   if (session.listens()) {
-    if (std::string error = CheckListener(session, command); !error.empty()) return error;
+    if (const std::string error = CheckListener(session, command); !error.empty())
+      return reject(error);
   }
   if (session.in_transaction() && command.Is(commands::kNoMulti))
-    return "ERR Command '" + command.full_name + "' not allowed inside a transaction";
-  if (unrestricted) return {};
+    return reject("ERR Command '" + command.full_name + "' not allowed inside a transaction");
+  if (unrestricted) return std::nullopt;
+
+  const Args args = batch.ArgsOf(request);
   const int db = session.multi.queue.selected().value_or(session.db());
-  std::string error =
+  if (authorizer_->Permits(session, command, args, db)) return std::nullopt;
+  if (const std::optional<Step> step = ConfirmDenial(batch, request)) return step;
+  const std::string error =
       authorizer_->CheckPermissions(session, command, args, db, session.in_transaction());
-  if (error.empty() && command.Is(commands::Special::kExec) && session.multi.can_exec()) {
-    authorizer_->RecheckQueued(session, session.multi.queue, session.db());
-  }
-  return error;
+  if (!error.empty()) return reject(error);
+  // The request is an EXEC, and only some of its commands are denied.
+  authorizer_->RecheckQueued(session, session.multi.queue, session.db());
+  return std::nullopt;
+}
+
+std::optional<Step> Admission::ConfirmDenial(Batch& batch, Request& request) {
+  const SessionState& session = batch.session();
+  const Command& command = *request.command;
+  // In both cases this node has applied a revocation.
+  if (session.closing() || batch.next_has_blocked()) return std::nullopt;
+  if (batch.pass.read_grant >= ReadGrant::kQuorum || node_->ReadAllowed())
+    return session.login.is_current() ? std::nullopt : std::optional(Step::kEndPass);
+  if (!session.authenticated() ||
+      !(IsOnKeyspace(command) || command.Is(commands::kScript | commands::kPubsub)))
+    return authorizer_->TryToCatchUp(batch);
+  if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
+  if (command.Is(commands::kReadOnly) && MayReadStale(session)) return std::nullopt;
+  return batch.has_pending_writes() ? Step::kEndPass : AwaitLeader(batch, request);
 }
 
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
@@ -636,7 +683,9 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   // This read proposed deleting expired keys, and the proposal was lost. Retrying it needs a
   // leader, so wait for one even if the connection accepts stale data.
   if (request.expiry_failures > 0) return false;
-  if (batch.session().consistency().level == commands::ReadLevel::kLinearizable)
+  // A detached write decides from this node's users and definitions what it logs.
+  if (batch.session().consistency().level == commands::ReadLevel::kLinearizable ||
+      (request.command->spec->detached && request.command->Is(commands::kWrite)))
     return !node_->is_leader() && LeaseCovers(batch, request);
   const bool allowed = MayReadStale(batch.session());
   if (allowed) batch.pass.read_grant = ReadGrant::kWeak;

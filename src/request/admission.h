@@ -191,6 +191,9 @@ class Redirect {
 //
 // The last rule also applies to confirmed logins, because the user may have lost a permission since
 // the login. Only the default user is exempt, as long as it has all permissions.
+//
+// A denial needs users that are as current as those of a grant, because the user may just have
+// gained the permission. So a request waits before it is denied, and is then checked again.
 
 // The class is thread-safe, but a batch or its session may be passed in only by the thread that
 // owns the batch.
@@ -214,6 +217,13 @@ class Authorizer {
   // request may run.
   std::optional<Step> AwaitCurrentUsers(Batch& batch, Request& request);
 
+  // Makes the batch wait briefly for the changes that the leader has acknowledged. It continues
+  // even if that fails. Returns nullopt if there is nothing to wait for.
+  std::optional<Step> TryToCatchUp(Batch& batch) const;
+
+  // Returns true if CheckPermissions would pass, and for EXEC also RecheckQueued. Records nothing.
+  bool Permits(const SessionState& session, const commands::Command& command, commands::Args args,
+               int db) const;
   // CheckLogin and CheckPermissions return an error message, or an empty string on success. Call
   // CheckLogin first, because it updates the session's ACL user.
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
@@ -231,7 +241,6 @@ class Authorizer {
  private:
   bool CaughtUp() const { return users_->caught_up() && gate_->checked_in() && !gate_->loading(); }
   bool MayAwaitLeader(const Batch& batch) const;
-  std::optional<Step> TryToCatchUp(Batch& batch) const;
 
   raft::Node* const node_;
   const keyspace::Keyspace* const keyspace_;
@@ -337,8 +346,9 @@ class Admission {
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
-  // Returns an error message, or an empty string if the session may run the command.
-  std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
+  std::optional<Step> AdmitSession(Batch& batch, Request& request);
+  // Returns nullopt once the ACL users are current enough to deny the request.
+  std::optional<Step> ConfirmDenial(Batch& batch, Request& request);
   std::optional<Step> Throttle(Batch& batch, const Request& request, WriteThrottle& throttle) const;
   std::optional<Step> Place(Batch& batch, Request& request);
   bool MayLackSlotMap() const;

@@ -114,8 +114,7 @@ void FtCreate(Context& ctx) {
   if (name.size() > kIndexNameBytesMax)
     return ctx.reply.Error("ERR the name of an index may have at most 1024 bytes");
   // Some programs try to create their indexes before every write, so spare them the log.
-  if (ctx.detached != nullptr && ctx.session->consistency().level == ReadLevel::kLinearizable &&
-      ctx.server->search->Find(name) != nullptr) {
+  if (ctx.detached != nullptr && ctx.server->search->Find(name) != nullptr) {
     AwaitDefinitions(ctx);
     return ctx.reply.Error(kIndexExists);
   }
@@ -132,11 +131,6 @@ IndexRef FindIndexToChange(Context& ctx, std::string_view name,
                            std::string_view unknown = kUnknownIndex) {
   if (ctx.detached == nullptr) {
     ctx.reply.Error("ERR this command is not allowed in a transaction or script");
-    return nullptr;
-  }
-  // A connection that accepts stale reads must not act on an outdated definition.
-  if (!ctx.server->keyspace->CatchUp().ok()) {
-    ctx.reply.Error("TRYAGAIN this node reaches no leader, or lags too far behind");
     return nullptr;
   }
   IndexRef index = ctx.server->search->Find(name);

@@ -1,4 +1,4 @@
-"""A member whose users are stale grants nothing that the cluster has revoked."""
+"""A member whose users are stale grants nothing that the cluster has revoked, and denies nothing it has granted."""
 import contextlib
 
 import pytest
@@ -88,6 +88,30 @@ def test_a_revocation_reaches_every_context_on_a_lagging_follower(cluster, node,
     assert set(leader.command("KEYS", "secret:*")) == {b"secret:old"} | (set() if popped else {b"secret:queue"})
     assert b"other" in leader.command("ACL", "USERS")
     assert node.command("DBSIZE") == 0
+
+
+def test_a_grant_reaches_every_context_on_a_lagging_follower(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    admin = leader.client()
+    ok(admin.command("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"))
+    queued = login(follower, "app", "pw")
+    assert queued.pipeline([("MULTI",), ("SET", "a", 1)]) == ["OK", "QUEUED"]
+    ok(admin.command("ACL", "SETUSER", "app", "resetkeys", "~app:*", "-@admin"))
+    weak = ("CLIENT", "CONSISTENCY", "ANY")
+    attempts = [[("GET", "a")], [("SET", "a", 1)], [weak, ("SET", "a", 1)], [("SET", "app:own", 1), ("GET", "a")],
+                [("MULTI",), ("SET", "a", 1), ("EXEC",)], [("EVAL", STORE, 0, "script")],
+                [("SORT", "app:list", "BY", "weight:*")], [("PUBLISH", "other", "text")], [("SUBSCRIBE", "news")],
+                [weak, ("FT.CREATE", "i", "SCHEMA", "t", "TAG")]]
+    clients = [login(follower, "app", "pw") for _ in attempts]
+    lag(follower, leader)
+    ok(admin.command("ACL", "SETUSER", "app", "allkeys", "allchannels"))
+    sent = [*zip(clients, attempts), (queued, [("EXEC",)])]
+    for client, commands in sent:
+        send(client, *commands)
+    for client, commands in sent:
+        assert not refused(last_reply(client, len(commands))), commands
+    assert error_of(queued.command("CONFIG", "GET", "dir")).startswith("NOPERM")
+    assert [as_dict(entry)["count"] for entry in follower.command("ACL", "LOG")] == [1]
 
 
 def test_requests_that_stay_allowed_run_once_and_in_order(cluster):
