@@ -255,7 +255,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request)))
     return command.Is(Special::kConfigGet) ? TryToCatchUp(batch) : std::nullopt;
 
-  // A sole voter knows only the users of its checkpoint until its replay has ended.
+  // A sole voter starts most of its components only after its replay.
   if (needs_proof && gate_->loading() && !command.Is(Special::kShutdown) &&
       node_->membership().voters.size() == 1)
     return recorder_->Reject(batch, request, gate_->Error());

@@ -228,7 +228,9 @@ Result<std::string> Engine::ReadUsers() {
   // A fenced node may be stuck at a record that it cannot apply. Include the ACL user changes from
   // its unapplied entries too, because the node may have acknowledged them.
   keyspace::Records users;
-  KIWI_RETURN_IF_ERROR(ReadUsersAfterLog(&users));
+  const raft::LogIndex applied = node_->applied_index();
+  KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
+  KIWI_RETURN_IF_ERROR(ApplyUserChanges(disk_->log(), applied + 1, users));
   return commands::EncodeUsers(users);
 }
 
@@ -238,12 +240,6 @@ std::string Engine::ReadDefinitions() {
   const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::Of(0),
                                   keyspace::LockMode::kShared);
   return commands::EncodeDefinitions(*keyspace_);
-}
-
-Status Engine::ReadUsersAfterLog(keyspace::Records* users) {
-  const raft::LogIndex applied = node_->applied_index();
-  KIWI_RETURN_IF_ERROR(users->Load(EncodeUsers(*keyspace_)));
-  return ApplyUserChanges(disk_->log(), applied + 1, *users);
 }
 
 Status Engine::StageOwn() {

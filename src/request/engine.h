@@ -68,9 +68,6 @@ class Engine {
   Result<std::string> ReadUsers();
   // Returns commands::EncodeDefinitions. A fenced node first applies its whole log.
   std::string ReadDefinitions();
-  // Fills the empty `users` with the ACL users that this node will have once it has applied its
-  // whole log. Reads the unapplied entries from the disk.
-  Status ReadUsersAfterLog(keyspace::Records* users);
   // Rewrites the identity file and the log summary, encrypted with the current master key. Returns
   // kAborted once the node is closed.
   Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);

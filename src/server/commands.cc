@@ -11,7 +11,6 @@
 #include "base/hash.h"
 #include "base/metrics/report.h"
 #include "base/text.h"
-#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/modules.h"
 #include "commands/core/redact.h"
@@ -164,20 +163,6 @@ void RefuseModule(Context& ctx) {
   ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
 }
 
-// A sole voter that is loading has checked the login against outdated users. Returns true if
-// neither the rest of its log nor its configuration will change the client's user.
-bool LoginOutlastsReplay(server::Components& parts, const acl::AclUser& user) {
-  if (parts.engine->node().membership().voters.size() != 1) return true;
-  if (!parts.client_gate.loading()) {  // The replay may have ended since the command was admitted.
-    const acl::AclUserRef now = parts.users.Find(user.name);
-    return now != nullptr && now->digest == user.digest;
-  }
-  keyspace::Records users;
-  return parts.engine->ReadUsersAfterLog(&users).ok() &&
-         acl::UserDigest(users, user.name) == user.digest &&
-         acl::FileUsersInForce(users, parts.cluster_users.table());
-}
-
 void Shutdown(Context& ctx) {
   const Args options = ctx.args.subspan(1);
   const auto count = [options](std::string_view name) {
@@ -196,8 +181,6 @@ void Shutdown(Context& ctx) {
     return ctx.reply.Error(kSyntaxError);
 
   server::Components& parts = *ctx.server->components;
-  if (!LoginOutlastsReplay(parts, ctx.session->user()))
-    return ctx.reply.Error(parts.client_gate.Error());
   backup::RdbSaver& saver = ctx.server->backups->saver;
   const bool may_save = nosave == 0 && !parts.client_gate.loading();  // As in Redis.
   Status saved;

@@ -209,14 +209,14 @@ Status ClusterConfig::Prepare() {
   if (auto known = configured_users_.MakeKnownFileCommand(); !known.empty())
     first.push_back(std::move(known));
   engine_.SetFirstCommands(first, level);
-  return PresumeNewestUsers(initial.membership);
+  return PresumeNewestUsers();
 }
 
 std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
   return acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_users_.table());
 }
 
-Status ClusterConfig::PresumeNewestUsers(const raft::Membership& membership) {
+Status ClusterConfig::PresumeNewestUsers() {
   if (!engine_.disk().surviving_records().Freeze().empty()) {
     users_.Presume(engine_.disk().surviving_records());
     return {};
@@ -225,27 +225,29 @@ Status ClusterConfig::PresumeNewestUsers(const raft::Membership& membership) {
   const raft::LogReader& log = engine_.disk().log();
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // Scan the log for ACL user changes. A sole voter can skip this, because it refuses all
-  // commands that need a permission until it has applied the whole log, unless a record stops it.
-  const raft::ApplyMark& last_run = engine_.node().options().last_run;
-  if (membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
-      last_run.poison_skip_index > engine_.disk().loaded_index() || last_run.names_record()) {
-    const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
-    if (!read.ok())
-      KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
-  }
+  const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
+  if (!read.ok())
+    KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   commands::ApplyUserChange(FirstUsersCommand(), newest);
   users_.Presume(newest);
+  users_after_log_ = commands::EncodeUsers(newest);
   return {};
+}
+
+void ClusterConfig::PresumeConfiguredUsers() {
+  keyspace::Records users;
+  if (!IsOnlyMember(engine_) || users_after_log_.empty() || !users.Load(users_after_log_).ok())
+    return;
+  commands::ApplyUserChange(
+      acl::MakeUsersCommand(acl::kFileUsersCommand, configured_users_.table()), users);
+  users_.Presume(users);
 }
 
 void ClusterConfig::ApplyIfAlone() {
   const bool alone = IsOnlyMember(engine_);
-  if (alone) {
-    RecordFeatureLevel(engine_.node());
-    users_.NoteCaughtUp();
-  }
+  if (alone) RecordFeatureLevel(engine_.node());
   if (!alone || engine_.keyspace().slots().sharded()) {
+    if (alone) users_.NoteCaughtUp();
     // Enforce the configured `default` ACL user until the cluster has its own. Otherwise this node
     // would give every client full access.
     configured_users_.HoldDefault();
@@ -264,6 +266,7 @@ void ClusterConfig::ApplyUsers() {
           ? Status()
           : request::ExecuteInternalChange(engine_.node(),
                                            acl::MakeUsersCommand(acl::kFileUsersCommand, wanted));
+  users_.NoteCaughtUp();
   if (!changed.ok()) {
     if (configured_users_.DetectLocalPassword()) configured_users_.HoldDefault();
     KIWI_LOG(

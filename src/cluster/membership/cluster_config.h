@@ -58,6 +58,9 @@ class ClusterConfig final : private raft::ReadWaiter {
   // against which clients authenticate until the node has caught up. Call this before the node
   // starts.
   Status Prepare();
+  // Lets clients authenticate against the ACL users that ApplyIfAlone will leave. Call this before
+  // serving clients during the replay, unless the node may be part of a shard.
+  void PresumeConfiguredUsers();
   // Applies the configuration if this node has no peers. Call this after the node has started, but
   // before it serves clients. May block.
   void ApplyIfAlone();
@@ -90,7 +93,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   // Chooses the ACL users against which clients authenticate until the node has caught up: the
   // newest ones in the log or, if there are none, the configured ones. A node under repair keeps
   // its previous users.
-  Status PresumeNewestUsers(const raft::Membership& membership);
+  Status PresumeNewestUsers();
   void ApplyUsers();
   void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe
@@ -116,6 +119,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   config::Config& config_;
   acl::AclUsers& users_;
   acl::ConfiguredUsers& configured_users_;
+  std::string users_after_log_;  // From Prepare, in the form of commands::EncodeUsers.
   const keyspace::KeyspaceOptions started_with_;
   std::atomic<Step> step_{Step::kAsk};
   bool users_compared_ = false;  // Also implies that the node has caught up once.

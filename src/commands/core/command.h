@@ -273,7 +273,7 @@ enum class Special : uint8_t {
   kConfigGet,    // Shows cluster settings, so it catches up with the leader if there is one.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
   kFault,        // Controls injected faults, so it never waits for another node.
-  kShutdown,     // Checks the login itself while a sole voter replays its log.
+  kShutdown,     // Runs even while a sole voter replays its log.
   kClient,       // The CLIENT container command.
   kTrace,        // Sets the trace context for the connection's later requests.
   kReplconf,     // Carries the acknowledgements of a Redis replica.

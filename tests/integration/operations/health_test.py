@@ -736,21 +736,17 @@ def test_a_single_node_says_that_it_replays(systemd):
     node.args |= {"requirepass": "new", "supervised": "systemd"}
     await_loading(node.start(wait=False))
     with node.client() as client:
-        # The node knows only the users of its checkpoint so far.
-        for password in ("old", "new"):
+        # The log has revoked one password, and the configuration the other.
+        for password in ("revoked", "old"):
             assert error_of(client.command("AUTH", password)).startswith("LOADING")
-        ok(client.command("AUTH", "revoked"))
-        for command in (("CONFIG", "SET", "maxclients", 1), ("SHUTDOWN",)):
-            assert error_of(client.command(*command)).startswith("LOADING")
+        ok(client.command("AUTH", "new"))
+        assert error_of(client.command("CONFIG", "SET", "maxclients", 1)).startswith("LOADING")
         assert client.command("LASTSAVE") == saved != 0
         check_loading(client)
         assert (probe(node, "/livez")[0], probe(node, "/readyz")[0]) == (200, 503)
 
         assert await_ready(systemd) == {"EXTEND_TIMEOUT_USEC"}
-        with contextlib.suppress(ConnectionError):
-            assert error_of(client.command("GET", "n")).startswith("NOAUTH")
-    with node.client() as client:
-        assert client.pipeline([("AUTH", "new"), ("GET", "n")]) == ["OK", count]
+        assert client.command("GET", "n") == count
 
 
 @pytest.mark.slow
