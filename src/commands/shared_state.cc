@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/fields.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/acl/rules.h"
@@ -378,13 +379,36 @@ void ChangeAlias(Context& ctx, const Records::Text& present) {
   AddIndexRecord(ctx, kAliasMark + std::string(ctx.args[2]));
 }
 
+constexpr std::string_view kIndexChangedError = "TRYAGAIN the index has changed meanwhile";
+
+void ChangeCheckedIndexes(Context& ctx) {
+  const Records& records = ctx.keyspace.records();
+  const auto unchecked = [&](std::string_view name) {
+    const Records::Text text = records.Find(IndexRecord(ResolveIndexName(records, name)));
+    if (text == nullptr) return false;
+    const std::string checksum = std::to_string(Checksum64(*text));
+    return checksum != ctx.args[2] && checksum != ctx.args[3];
+  };
+  if (unchecked(ctx.args[1])) return ctx.reply.Error(kIndexChangedError);
+  if (ctx.args.size() == 5) return DropIndex(ctx);
+  if (ctx.args.size() != 7) return ctx.reply.Error(kSyntaxError);
+  if (ctx.args[6] != "DEL" && unchecked(ctx.args[5])) return ctx.reply.Error(kIndexChangedError);
+  const std::string_view args[] = {ctx.args[0], ctx.args[1], ctx.args[5], ctx.args[6]};
+  Context inner = ctx;
+  inner.args = args;
+  ChangeAlias(inner, records.Find(IndexRecord(args[1])));
+}
+
 void ChangeIndexes(Context& ctx) {
+  if (ctx.args.size() > 4 && ctx.args[4].empty() &&
+      ctx.db.access().feature_level >= keyspace::kLevelOfVersion12)
+    return ChangeCheckedIndexes(ctx);
   if (ctx.args.size() == 2) return DropIndex(ctx);
   const Records::Text present = ctx.keyspace.records().Find(IndexRecord(ctx.args[1]));
   if (ctx.args.size() == 4) return ChangeAlias(ctx, present);
   if (ctx.args.size() == 3 && present != nullptr) return ctx.reply.Error("Index already exists");
   if (ctx.args.size() > 4 && (present == nullptr || *present != ctx.args[4]))
-    return ctx.reply.Error("TRYAGAIN the index has changed meanwhile");
+    return ctx.reply.Error(kIndexChangedError);
   AddIndexRecord(ctx, std::string(ctx.args[2]));
 }
 

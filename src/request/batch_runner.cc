@@ -396,7 +396,12 @@ Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
 Step BatchRunner::ExecuteLocally(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   const auto recheck = [&] {
-    return path_.authorizer.Recheck(session, *request.command, batch.ArgsOf(request), request.db);
+    const Command& command = *request.command;
+    const commands::Args args = batch.ArgsOf(request);
+    std::string error = path_.authorizer.Recheck(session, command, args, request.db);
+    if (const auto check = command.spec->indirect_denial; check != nullptr && error.empty())
+      error = check({path_.server, session.user().permissions, command, args, request.db});
+    return error;
   };
   ClientWriteScope client(session, recheck, path_.server.shared);
   const size_t begin = batch.outcome.replies.size();

@@ -13,6 +13,8 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/fields.h"
+#include "base/hash.h"
 #include "base/memory_account.h"
 #include "base/text.h"
 #include "commands/acl/users.h"
@@ -67,6 +69,45 @@ bool RequireKeys(Context& ctx, std::string_view command, const search::Schema& s
   return false;
 }
 
+bool MayReadAllKeys(const Context& ctx, std::string_view command) {
+  const std::string any_key[] = {""};
+  return ctx.session->user().permissions.AllowsPrefixes(*CommandTable::Get().FindByName(command),
+                                                        ctx.args, /*db=*/0, any_key, kKeyAccess);
+}
+
+std::string_view DenialOfSchema(const PermittedCall& call, const search::Schema& schema,
+                                uint16_t key_flags) {
+  const bool allowed = call.permissions.AllowsPrefixes(call.command, call.args, /*db=*/0,
+                                                       schema.prefixes, key_flags);
+  return allowed ? std::string_view() : kIndexDeniedError;
+}
+
+template <size_t kPosition, uint16_t kFlags = kKeyAccess>
+std::string_view DenialOfIndex(const PermittedCall& call) {
+  const IndexRef index = call.server.search->Find(call.args[kPosition]);
+  return index != nullptr ? DenialOfSchema(call, *index->schema(), kFlags) : std::string_view();
+}
+
+std::string_view DenialOfCreate(const PermittedCall& call) {
+  const auto schema = search::ParseSchema(call.args.subspan(2));
+  return schema.ok() ? DenialOfSchema(call, **schema, kKeyAccess) : std::string_view();
+}
+
+std::string_view DenialOfDrop(const PermittedCall& call) {
+  const std::string_view error = DenialOfIndex<1>(call);
+  const bool deletes = call.args.size() > 2 && !call.args[2].empty();
+  return error.empty() && deletes ? DenialOfIndex<1, kKeyDelete>(call) : error;
+}
+
+std::string_view DenialOfAlias(const PermittedCall& call) {
+  const std::string_view error = DenialOfIndex<1>(call);
+  return error.empty() && call.args.size() > 2 ? DenialOfIndex<2>(call) : error;
+}
+
+std::string_view DenialOfCursor(const PermittedCall& call) {
+  return EqualsIgnoreCase(call.args[1], "read") ? DenialOfIndex<2>(call) : std::string_view();
+}
+
 // Returns null in a cluster without shards.
 search::ShardedSearch* ShardsOf(const Context& ctx) {
   return ctx.keyspace.slots().sharded() ? ctx.server->sharded_search : nullptr;
@@ -97,7 +138,8 @@ void ChangeDefinition(Context& ctx, const std::vector<std::string>& change) {
   const std::vector<std::string_view> args(change.begin(), change.end());
   memory::Reservation room(memory::Use::kDefinitions);
   // Only a detached call may be refused here. Any other is being applied.
-  const bool adds = args.size() > 2 && !args[2].empty();
+  const bool adds =
+      args.size() == 3 || (args.size() > 3 && !args.back().empty() && args.back() != "DEL");
   if (adds && ctx.detached != nullptr && !ReserveDefinition(ctx, args[2], &room)) return;
   if (ctx.detached != nullptr)
     return void(ctx.reply.buffer() += ctx.server->keyspace->Write(0, args));
@@ -138,6 +180,17 @@ IndexRef FindIndexToChange(Context& ctx, std::string_view name,
   return index;
 }
 
+// Makes a drop or an alias change fail if its names come to mean other indexes than those on which
+// the user's rights were checked.
+void BindToIndexes(const Context& ctx, const search::Index& first, const search::Index& second,
+                   std::vector<std::string>* change) {
+  if (ctx.session->user().permissions.unrestricted() ||
+      ctx.server->path->node.feature_level() < keyspace::kLevelOfVersion12)
+    return;
+  change->insert(change->begin() + 2, {std::to_string(first.checksum()),
+                                       std::to_string(second.checksum()), std::string()});
+}
+
 // Returns false, after replying or suspending the call, if not all documents were deleted.
 bool DeleteIndexedKeys(Context& ctx, const IndexRef& index) {
   const auto fail = [&ctx](std::string_view error) {
@@ -174,6 +227,7 @@ void FtDropIndex(Context& ctx) {
   const IndexRef index = FindIndexToChange(ctx, ctx.args[1]);
   if (index == nullptr || !RequireKeys(ctx, "ft.dropindex", *index->schema(), kKeyAccess)) return;
   drop[1] = index->name();  // An alias may move meanwhile.
+  BindToIndexes(ctx, *index, *index, &drop);
   if (keeps) return ChangeDefinition(ctx, drop);
   if (!DeleteIndexedKeys(ctx, index)) return;
   const request::WriteResult dropped =
@@ -221,11 +275,14 @@ void RequestAliasChange(Context& ctx, std::string_view command, const char* verb
           ? FindIndexToChange(ctx, alias, "Alias does not exist")
           : FindIndexToChange(ctx, ctx.args[2], "Unknown index name (or name is an alias itself)");
   if (index == nullptr) return;
-  for (const IndexRef& each : {index, ctx.server->search->Find(alias)}) {
+  const IndexRef present = ctx.server->search->Find(alias);
+  for (const IndexRef& each : {index, present}) {
     if (each != nullptr && !RequireKeys(ctx, command, *each->schema(), kKeyAccess)) return;
   }
-  ChangeDefinition(ctx, {std::string(kIndexCommand), std::string(alias),
-                         std::string(deletes ? "" : ctx.args[2]), verb});
+  std::vector<std::string> change = {std::string(kIndexCommand), std::string(alias),
+                                     std::string(deletes ? "" : ctx.args[2]), verb};
+  BindToIndexes(ctx, *index, present != nullptr ? *present : *index, &change);
+  ChangeDefinition(ctx, change);
 }
 
 void FtAliasAdd(Context& ctx) { RequestAliasChange(ctx, "ft.aliasadd", "ADD"); }
@@ -378,6 +435,10 @@ shards::ShardId OwnShard(const Context& ctx) {
   return ShardsOf(ctx) != nullptr ? ShardsOf(ctx)->shard() : shards::kNoShard;
 }
 
+uint64_t CursorScope(const search::Index& index) {
+  return Checksum64(Encode(index.schema()->prefixes));
+}
+
 // Only a detached call may ask for a cursor of another node.
 search::CursorPage AskCursor(const Context& ctx, const search::CursorRequest& request) {
   const bool foreign =
@@ -410,9 +471,9 @@ void RunPlan(Context& ctx, std::string_view command, search::PlanKind kind) {
       return search::ReplyHybrid(
           table, static_cast<double>(SystemClock().MonotonicNs() - begin_ns) / kNsPerMs, ctx.reply);
     if (!plan->cursor) return search::ReplyTable(table, ctx.reply);
-    const Result<search::CursorPage> page =
-        ctx.server->search->cursors().Open(std::move(table), {ctx.session->id(), begin_ns},
-                                           ctx.session->user().name, *plan->cursor, OwnShard(ctx));
+    const Result<search::CursorPage> page = ctx.server->search->cursors().Open(
+        std::move(table), {ctx.session->id(), begin_ns}, ctx.session->user().name,
+        CursorScope(*index), *plan->cursor, OwnShard(ctx));
     call.reservation()->Resize(page.ok() ? page->table.rows.size() : 0);
     page.ok() ? ReplyCursorPage(ctx, *page) : ctx.reply.Error(page.status().message());
   };
@@ -450,7 +511,11 @@ void FtCursor(Context& ctx) {
   parser.Require(parser.done());
   if (!parser.Check(ctx)) return;
   // The cursors of a dropped index can still be deleted.
-  if (!request.deletes && FindIndexToQuery(ctx, "ft.cursor", name) == nullptr) return;
+  if (!request.deletes) {
+    const IndexRef index = FindIndexToQuery(ctx, "ft.cursor", name);
+    if (index == nullptr) return;
+    if (!MayReadAllKeys(ctx, "ft.cursor")) request.scope = CursorScope(*index);
+  }
   const search::CursorPage page = AskCursor(ctx, request);
   if (!page.conclusive)
     return ctx.reply.Error(request.deletes ? "Cursor does not exist" : "Cursor not found");
@@ -487,14 +552,37 @@ Cost CostOfDefinition(const Command& command, Args args, const keyspace::Db& db)
   return cost;
 }
 
-constexpr CommandTraits kQueryTraits = {
-    .detached = true, .determinism = Determinism::kNever, .cost = CostOfSearch};
-constexpr CommandTraits kDefinitionTraits = {.detached = true, .cost = CostOfSearch};
+constexpr CommandTraits QueryTraits(IndirectDenial denial, uint32_t categories = 0) {
+  return {.categories = kCatSearch | categories,
+          .detached = true,
+          .determinism = Determinism::kNever,
+          .cost = CostOfSearch,
+          .indirect_denial = denial};
+}
+
+constexpr CommandTraits SchemaTraits(IndirectDenial denial) {
+  return {.growth = GrowthOfDefinition,
+          .detached = true,
+          .audited = {1, 1, 1},
+          .cost = CostOfDefinition,
+          .indirect_denial = denial};
+}
+
+constexpr CommandTraits ChangeTraits(IndirectDenial denial, uint32_t categories = 0) {
+  return {.categories = kCatSearch | categories,
+          .detached = true,
+          .audited = {1, -1, 1},
+          .cost = CostOfSearch,
+          .indirect_denial = denial};
+}
+
+constexpr CommandTraits kQueryTraits = QueryTraits(DenialOfIndex<1>);
+constexpr CommandTraits kAliasTraits = ChangeTraits(DenialOfAlias);
 
 constexpr CommandSpec kSearchCommands[] = {
     Spec("ft._list", FtList, 1, kReadOnly | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(N) where N is the number of indexes", "Lists the search indexes."},
-         kQueryTraits),
+         QueryTraits(nullptr, kCatAdmin)),
     Spec("ft.aggregate", FtAggregate, -3, kReadOnly | kAllStripes, kNoKeys,
          {"index query [VERBATIM] [ADDSCORES] [LOAD (* | count (field [AS name])...)] "
           "[GROUPBY count [property...] [REDUCE function count [argument...] [AS name]]...] "
@@ -506,37 +594,37 @@ constexpr CommandSpec kSearchCommands[] = {
           "Groups, sorts and transforms the documents that match a query."},
          kQueryTraits),
     Spec("ft.aliasadd", FtAliasAdd, 3, kWrite | kDenyOom | kAllStripes, kNoKeys,
-         {"alias index", "8.0.0", "O(1)", "Gives a search index another name."}, kDefinitionTraits),
+         {"alias index", "8.0.0", "O(1)", "Gives a search index another name."}, kAliasTraits),
     Spec("ft.aliasdel", FtAliasDel, 2, kWrite | kAllStripes, kNoKeys,
-         {"alias", "8.0.0", "O(1)", "Removes an alias of a search index."}, kDefinitionTraits),
+         {"alias", "8.0.0", "O(1)", "Removes an alias of a search index."}, kAliasTraits),
     Spec("ft.aliasupdate", FtAliasUpdate, 3, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"alias index", "8.0.0", "O(1)",
           "Creates an alias, or moves it to another index atomically."},
-         kDefinitionTraits),
+         kAliasTraits),
     Spec("ft.alter", FtAlter, -6, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index SCHEMA ADD (field [AS name] (TAG | NUMERIC | GEO | TEXT | VECTOR) [option...])...",
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Adds fields to a search index, and builds it again."},
-         {.growth = GrowthOfDefinition, .detached = true, .cost = CostOfDefinition}),
+         SchemaTraits(DenialOfIndex<1>)),
     Spec("ft.config", FtConfig, -3, kReadOnly | kAllStripes, kNoKeys,
          {"GET (option | *)", "8.0.0", "O(1)", "Returns the defaults and limits of queries."},
-         kQueryTraits),
+         QueryTraits(nullptr, kCatAdmin)),
     Spec("ft.create", FtCreate, -5, kWrite | kDenyOom | kAllStripes, kNoKeys,
          {"index [ON (HASH | JSON)] [PREFIX count prefix...] [LANGUAGE language] [SCORE score] "
           "[STOPWORDS count [word...]] SCHEMA (field [AS name] (TAG | NUMERIC | GEO | TEXT | "
           "VECTOR) [option...])...",
           "8.0.0", "O(N) where N is the number of keys, in the background",
           "Creates a search index over hashes or JSON documents."},
-         {.growth = GrowthOfDefinition, .detached = true, .cost = CostOfDefinition}),
+         SchemaTraits(DenialOfCreate)),
     Spec("ft.cursor", FtCursor, -4, kReadOnly | kAllStripes, kNoKeys,
          {"(READ | DEL) index cursor [COUNT count]", "8.0.0",
           "O(N) where N is the size of the reply",
           "Returns the next rows of an aggregation, or deletes its cursor. Any node answers."},
-         kQueryTraits),
+         QueryTraits(DenialOfCursor)),
     Spec("ft.dropindex", FtDropIndex, -2, kWrite | kAllStripes, kNoKeys,
          {"index [DD]", "8.0.0", "O(1), or with DD O(N) where N is the number of keys",
           "Removes a search index, and with DD also its documents."},
-         kDefinitionTraits),
+         ChangeTraits(DenialOfDrop, kCatDangerous)),
     Spec("ft.explain", FtExplain, -3, kReadOnly | kAllStripes, kNoKeys,
          {"index query [PARAMS count (name value)...] [DIALECT dialect]", "8.0.0",
           "O(N) where N is the size of the query", "Shows how a query is parsed."},
@@ -567,7 +655,7 @@ constexpr CommandSpec kSearchCommands[] = {
     Spec("ft.tagvals", FtTagVals, 3, kReadOnly | kAllStripes, kNoKeys,
          {"index field", "8.0.0", "O(N) where N is the number of documents",
           "Returns the distinct values of a TAG field."},
-         kQueryTraits),
+         QueryTraits(DenialOfIndex<1>, kCatDangerous)),
     Spec(search::kDeleteDocumentsCommand, search::DeleteDocuments, -5,
          kWrite | kInternal | kAllStripes, kNoKeys,
          {"", "8.0.0", "O(1)", "Deletes some documents of a search index."},

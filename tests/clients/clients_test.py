@@ -77,7 +77,8 @@ PROGRAMS = {
     "redisvl": Program("redis_vl.py", "redis", "plain"),
 }
 # These programs need more than the production guide's user may do.
-MORE_RIGHTS = {"langgraph.js": ["+keys"]}
+MORE_RIGHTS = {"langgraph.js": ["+keys"], "entities.js": ["+ft.dropindex"], "vectors.js": ["+ft.dropindex"],
+               "redis_vl.py": ["+ft._list", "+ft.dropindex"]}
 # Behind a load balancer, each pair of a program and a library connects to one address.
 BALANCED = sorted({(program.script, program.library) for program in PROGRAMS.values()})
 

@@ -369,8 +369,9 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   call.denied = denied.kind;
   if (once) call.context = "once";
   // Record the arguments only if the call was valid. In a malformed call, a password may be where a
-  // name is expected.
-  if (result == AuditResult::kOk || result == AuditResult::kUnknown)
+  // name is expected. A detached write, such as FT.DROPINDEX DD, can fail after some of its steps.
+  const bool partial = result == AuditResult::kError && command.spec->detached;
+  if (result == AuditResult::kOk || result == AuditResult::kUnknown || partial)
     AddNamingArgs(inner.command, inner.args, &call);
   if (!options_.keys || anonymous) return call;
   if (denied.kind == DeniedKind::kKey || denied.kind == DeniedKind::kChannel) {

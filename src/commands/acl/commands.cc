@@ -253,8 +253,14 @@ void DryRun(Context& ctx) {
     case acl::DeniedKind::kCommand:
       return ctx.reply.Bulk(begin + "run the '" + denied.object + "' command");
     default:
-      return ctx.reply.Ok();
+      break;
   }
+  const IndirectDenial check = command->spec->indirect_denial;
+  const std::string_view error =
+      check != nullptr ? check({*ctx.server, user->permissions, *command, args, ctx.db.index()})
+                       : std::string_view();
+  if (error.empty()) return ctx.reply.Ok();
+  ctx.reply.Bulk(begin + std::string(error.substr(kNoPermissionsTo.size())));
 }
 
 void GenPass(Context& ctx) {

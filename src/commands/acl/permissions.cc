@@ -122,7 +122,8 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
 
 // Turns a selector's rules into a command bitmap. Skips unknown command names, which another Kiwi
 // version may have stored.
-AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
+AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules,
+                                                 uint64_t feature_level) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {
     if (rule == "+@all") {
@@ -135,6 +136,10 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) 
     CommandSet set;
     if (name.starts_with('@')) {
       set = SetOfCategory(name.substr(1));
+      if (feature_level < keyspace::kLevelOfVersion12 &&
+          (commands::EqualsIgnoreCase(name, "@admin") ||
+           commands::EqualsIgnoreCase(name, "@dangerous")))
+        set &= ~SetOfCategory("search");
     } else if (const commands::Command* const command =
                    commands::CommandTable::Get().FindByName(name)) {
       set = SetOf(*command);
@@ -155,9 +160,9 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) 
   return selector;
 }
 
-AclPermissions::AclPermissions(const AclUserRules& rules) {
+AclPermissions::AclPermissions(const AclUserRules& rules, uint64_t feature_level) {
   for (const AclSelectorRules& selector : rules.selectors) {
-    selectors_.push_back(Compile(selector));
+    selectors_.push_back(Compile(selector, feature_level));
     const Selector& compiled = selectors_.back();
     unrestricted_ = unrestricted_ || (compiled.all_commands && compiled.rules.all_keys &&
                                       compiled.rules.all_channels && !compiled.rules.databases);

@@ -19,6 +19,7 @@
 #include "base/mutex.h"
 #include "commands/acl/rules.h"
 #include "commands/core/command.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::acl {
 
@@ -50,7 +51,9 @@ inline constexpr std::string_view kOptionDenied = " denied due to insufficient A
 
 class AclPermissions {
  public:
-  explicit AclPermissions(const AclUserRules& rules);
+  // A logged script needs the ACL categories of its entry's feature level.
+  explicit AclPermissions(const AclUserRules& rules,
+                          uint64_t feature_level = keyspace::kNewestFeatureLevel);
 
   // Returns true if everything is allowed, including the commands of future versions.
   bool unrestricted() const { return unrestricted_; }
@@ -89,7 +92,7 @@ class AclPermissions {
   };
   class KeyCache;
 
-  static Selector Compile(const AclSelectorRules& rules);
+  static Selector Compile(const AclSelectorRules& rules, uint64_t feature_level);
   static const CommandSet& Everything();
   static CommandSet SetOf(const commands::Command& command);
   // Returns the category's commands and their subcommands, or nothing for an unknown name.

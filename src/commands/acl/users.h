@@ -21,6 +21,7 @@
 #include "commands/acl/permissions.h"
 #include "commands/acl/rules.h"
 #include "commands/core/command.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 
 namespace kiwi::acl {
@@ -33,12 +34,12 @@ inline constexpr std::string_view kDeletedUsersRecord = "users-deleted";
 // Immutable: a changed user is a new object.
 struct AclUser {
   AclUser(std::string_view user_name, uint64_t user_life, AclUserRules user_rules,
-          uint64_t record_digest = 0)
+          uint64_t record_digest = 0, uint64_t feature_level = keyspace::kNewestFeatureLevel)
       : name(user_name),
         life(user_life),
         digest(record_digest),
         rules(std::move(user_rules)),
-        permissions(rules) {}
+        permissions(rules, feature_level) {}
 
   const std::string name;
   // An id that survives changes to the user. A user that is deleted and recreated gets a new id.

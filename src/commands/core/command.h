@@ -21,6 +21,10 @@
 #include "keyspace/keyspace.h"
 #include "net/resp/reply_writer.h"
 
+namespace kiwi::acl {
+class AclPermissions;
+}
+
 namespace kiwi::commands {
 
 enum Flag : uint32_t {
@@ -315,6 +319,19 @@ struct AppliedCommand;
 class EffectWriter;
 using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
 
+// A call that AclPermissions::Check has allowed.
+struct PermittedCall {
+  const ServerView& server;
+  const acl::AclPermissions& permissions;
+  const Command& command;
+  Args args;
+  int db;
+};
+// Checks the keys that a call reaches through another object, such as a search index. Returns an
+// error that begins with kNoPermissionsTo, or an empty string. May wait for a stripe lock.
+using IndirectDenial = std::string_view (*)(const PermittedCall& call);
+inline constexpr std::string_view kNoPermissionsTo = "NOPERM No permissions to ";
+
 // These tips make a cluster client send the command to all nodes.
 inline constexpr std::string_view kTipsForAllNodes =
     "request_policy:all_nodes response_policy:all_succeeded";
@@ -395,6 +412,9 @@ struct CommandTraits {
   // the command uses all databases. If this is null, the command uses only the selected database.
   // The caller must have checked the arity.
   void (*find_databases)(Args args, std::vector<int>* positions) = nullptr;
+  // Repeats the handler's own check for ACL DRYRUN, and for a write whose user changes before it is
+  // applied.
+  IndirectDenial indirect_denial = nullptr;
 };
 
 // One row of the command table. spec.h has the functions that build rows.

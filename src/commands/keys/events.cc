@@ -61,14 +61,26 @@ bool ParseEventNames(Context& ctx, std::string_view list, Rule* rule) {
   return true;
 }
 
+std::string_view DenialOfStream(const PermittedCall& call) {
+  const std::string_view append[] = {"xadd", call.args[2], "*", "", ""};
+  if (!call.permissions.Check(*CommandTable::Get().Find(append), append, call.db)) return {};
+  return "NOPERM No permissions to run XADD on the stream";
+}
+
+std::string_view DenialOfRule(const PermittedCall& call) {
+  const std::string prefix(call.args[4]);
+  if (call.permissions.AllowsPrefixes(call.command, call.args, call.db, {&prefix, 1}, kKeyAccess))
+    return DenialOfStream(call);
+  return "NOPERM No permissions to read all keys with the prefix";
+}
+
 // Returns false after replying with an error.
-bool RequireStream(Context& ctx) {
-  const std::string_view append[] = {"xadd", ctx.args[2], "*", "", ""};
-  if (!ctx.session->user().permissions.Check(*CommandTable::Get().Find(append), append,
-                                             ctx.db.index()))
-    return true;
-  ctx.reply.Error("NOPERM No permissions to run XADD on the stream");
-  return false;
+bool RequireRuleKeys(Context& ctx) {
+  const Command& command = *CommandTable::Get().Find(ctx.args);
+  const std::string_view error = command.spec->indirect_denial(
+      {*ctx.server, ctx.session->user().permissions, command, ctx.args, ctx.db.index()});
+  if (!error.empty()) ctx.reply.Error(error);
+  return error.empty();
 }
 
 void EventsAdd(Context& ctx) {
@@ -93,20 +105,16 @@ void EventsAdd(Context& ctx) {
     return ctx.reply.Error(
         "CROSSSLOT In cluster mode, the prefix must contain the hash tag of the stream");
 
-  if (!ctx.session->user().permissions.AllowsPrefixes(*CommandTable::Get().Find(ctx.args), ctx.args,
-                                                      ctx.db.index(), {&rule.prefix, 1},
-                                                      kKeyAccess))
-    return ctx.reply.Error("NOPERM No permissions to read all keys with the prefix");
-  if (RequireStream(ctx)) ChangeRules(ctx, "ADD", rule);
+  if (RequireRuleKeys(ctx)) ChangeRules(ctx, "ADD", rule);
 }
 
 void EventsDel(Context& ctx) {
-  if (RequireStream(ctx)) ChangeRules(ctx, "DEL", RuleForStream(ctx));
+  if (RequireRuleKeys(ctx)) ChangeRules(ctx, "DEL", RuleForStream(ctx));
 }
 
 void EventsReset(Context& ctx) {
   const std::string_view args[] = {kResetEventsCommand, ctx.args[2]};
-  if (RequireStream(ctx)) ctx.reply.buffer() += ctx.server->keyspace->Write(ctx.db.index(), args);
+  if (RequireRuleKeys(ctx)) ctx.reply.buffer() += ctx.server->keyspace->Write(ctx.db.index(), args);
 }
 
 // Returns the enabled users who may run a command that reveals entries of the rule's stream.
@@ -191,9 +199,11 @@ constexpr CommandSpec kEventsSubcommands[] = {
     Spec("add", EventsAdd, -9, kWithData, kNoKeys,
          {"stream PREFIX prefix ON events MAXLEN count [VALUES]", "7.0.0", kRulesCost,
           "Appends the named events of the keys with a prefix to a stream, in the commit of their "
-          "write. The names are separated by commas, and * selects all."}),
+          "write. The names are separated by commas, and * selects all."},
+         {.indirect_denial = DenialOfRule}),
     Spec("del", EventsDel, 3, kWithData, kNoKeys,
-         {"stream", "7.0.0", kRulesCost, "Removes the rule of a stream, and keeps the stream."}),
+         {"stream", "7.0.0", kRulesCost, "Removes the rule of a stream, and keeps the stream."},
+         {.indirect_denial = DenialOfStream}),
     Help("7.0.0"),
     Spec("list", EventsList, 2, kWithData, kNoKeys,
          {"", "7.0.0", kRulesCost,
@@ -201,7 +211,7 @@ constexpr CommandSpec kEventsSubcommands[] = {
     Spec("reset", EventsReset, 3, kWithData, kNoKeys,
          {"stream", "7.0.0", "O(1)",
           "Returns the number of events that a rule has lost, and sets it to 0."},
-         {.feature_level = keyspace::kLevelOfVersion12}),
+         {.feature_level = keyspace::kLevelOfVersion12, .indirect_denial = DenialOfStream}),
 };
 
 constexpr CommandSpec kEventsCommands[] = {

@@ -370,8 +370,16 @@ void RunScript(Context& ctx) {
   if (name.user && logged_user == nullptr) {
     return ctx.reply.Error("NOPERM The user who called the script was deleted");
   }
-  const acl::AclUser* const user =
-      ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
+  const acl::AclUser* user = logged_user.get();
+  if (ctx.session != nullptr)
+    user = LoggedUser(ctx.session->user()) ? &ctx.session->user() : nullptr;
+  acl::AclUserRef at_level;
+  if (const uint64_t level = ctx.db.access().feature_level;
+      user != nullptr && level < keyspace::kLevelOfVersion12) {
+    at_level =
+        std::make_shared<acl::AclUser>(user->name, user->life, user->rules, user->digest, level);
+    user = at_level.get();
+  }
   ScriptHost host(ctx, target,
                   {.may_write = applied,
                    .read_only = form.read_only || no_writes,

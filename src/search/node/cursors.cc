@@ -42,9 +42,9 @@ Table Cursors::TakePage(Cursor* cursor) const {
   return page;
 }
 
-Result<CursorPage> Cursors::Open(Table table, CallId call, std::string owner,
+Result<CursorPage> Cursors::Open(Table table, CallId call, std::string owner, uint64_t scope,
                                  const CursorOptions& options, uint32_t shard) {
-  Cursor cursor{call, std::move(owner), options, std::move(table)};
+  Cursor cursor{call, std::move(owner), scope, options, std::move(table)};
   CursorPage page{.conclusive = true, .table = TakePage(&cursor)};
   if (cursor.table.count == 0) return page;
   cursor.table.rows.shrink_to_fit();
@@ -67,6 +67,7 @@ CursorPage Cursors::ReadHere(const CursorRequest& request) {
   const auto found = cursors_.find(request.id);
   if (found == cursors_.end() || found->second.owner != request.owner) return {};
   Cursor& cursor = found->second;
+  if (request.scope != 0 && request.scope != cursor.scope) return {};
   if (request.count != 0) cursor.options.count = request.count;
   CursorPage page{
       .conclusive = true, .id = request.id, .table = request.deletes ? Table() : TakePage(&cursor)};

@@ -27,8 +27,11 @@ struct CursorRequest {
   std::string owner;   // Only this user may read the cursor.
   uint64_t count = 0;  // 0: as many rows as before.
   bool deletes = false;
+  // A checksum of the prefixes on which the user's rights were checked. It must equal that of the
+  // cursor, unless it is 0.
+  uint64_t scope = 0;
 
-  static auto Fields(auto& r) { return std::tie(r.id, r.owner, r.count, r.deletes); }
+  static auto Fields(auto& r) { return std::tie(r.id, r.owner, r.count, r.deletes, r.scope); }
 };
 
 struct CursorPage {
@@ -59,8 +62,8 @@ class Cursors {
   // Returns the first page of a final result, and keeps the rest. Fails with the error for the
   // client if the node holds too many cursors, or lacks the memory. A call that runs again, because
   // it has met expired keys, replaces its earlier cursor.
-  Result<CursorPage> Open(Table table, CallId call, std::string owner, const CursorOptions& options,
-                          uint32_t shard) KIWI_EXCLUDES(mu_);
+  Result<CursorPage> Open(Table table, CallId call, std::string owner, uint64_t scope,
+                          const CursorOptions& options, uint32_t shard) KIWI_EXCLUDES(mu_);
   CursorPage ReadHere(const CursorRequest& request) KIWI_EXCLUDES(mu_);
   // Asks the other members too, so the caller must be able to wait.
   CursorPage Read(const CursorRequest& request);
@@ -74,6 +77,7 @@ class Cursors {
   struct Cursor {
     CallId call;
     std::string owner;
+    uint64_t scope;
     CursorOptions options;
     Table table;        // Its count is that of the unread rows,
     size_t offset = 0;  // which begin here.
