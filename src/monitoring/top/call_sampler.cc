@@ -86,7 +86,9 @@ void CallSampler::Publish() {
 void CallSampler::AddToRates(const request::SessionState& client, const request::Call& call,
                              const CallRow& cost) {
   const std::vector<std::string_view> keys = SampledKeys(call);
-  std::string name = client.record->endpoint.address + " user=" + client.user().name;
+  // Without the port, all connections of an application on one host share a row.
+  const std::string& address = client.record->endpoint.address;
+  std::string name = address.substr(0, address.rfind(':')) + " user=" + client.user().name;
   if (!client.name().empty()) name.append(" name=").append(client.name());
   MutexLock lock(mu_);
   if (!rates_) return;

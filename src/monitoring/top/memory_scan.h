@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "keyspace/keyspace.h"
+#include "monitoring/top/prefix_tree.h"
 #include "monitoring/top/report.h"
 
 namespace kiwi::monitoring {
@@ -24,11 +25,6 @@ class MemoryScan {
   void Describe(TopReport* report) const;
 
  private:
-  struct Sums {
-    MemoryRow total;
-    Tally<MemoryRow> prefixes{&MemoryRow::bytes};
-  };
-
   void Visit(const keyspace::Object& object);
 
   keyspace::Keyspace* keyspace_;
@@ -36,8 +32,7 @@ class MemoryScan {
   int db_ = 0;
   uint64_t cursor_ = 0;
 
-  Sums usual_;
-  Sums huge_;  // Not extrapolated, because one huge key says nothing about the other slots.
+  PrefixTree prefixes_;
   std::vector<MemoryRow> large_keys_;
   uint64_t large_bytes_min_ = 0;
 };

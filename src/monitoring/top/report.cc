@@ -76,7 +76,7 @@ void TopReport::AddShard(const TopReport& other) {
   scanned_percent = std::min(scanned_percent, other.scanned_percent);
   missing.insert(missing.end(), other.missing.begin(), other.missing.end());
   memory.Add(other.memory);
-  AddRows(other.prefixes, &MemoryRow::bytes, &prefixes);
+  AddRows(other.prefixes, &MemoryRow::bytes, &prefixes, kPrefixesMax);
   AddRows(other.large_keys, &MemoryRow::bytes, &large_keys);
 }
 

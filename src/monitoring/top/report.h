@@ -37,6 +37,11 @@ struct MemoryRow {
     bytes += other.bytes;
     persistent_bytes += other.persistent_bytes;
   }
+  void Subtract(const MemoryRow& part) {
+    keys -= part.keys;
+    bytes -= part.bytes;
+    persistent_bytes -= part.persistent_bytes;
+  }
   void Scale(double factor);
   static auto Fields(auto& r) {
     return std::tie(r.db, r.name, r.type, r.keys, r.bytes, r.persistent_bytes);
@@ -135,6 +140,7 @@ class Tally {
 struct TopReport {
   // Each list travels with more rows than a user sees, so that the sum over nodes is accurate.
   static constexpr size_t kRowsMax = 64;
+  static constexpr size_t kPrefixesMax = 256;
 
   // The least progress among the nodes. Both are 0 before the first figures.
   uint32_t scanned_percent = 0;
@@ -166,11 +172,12 @@ struct TopReport {
 
 // Adds the rows of another node, and keeps the heaviest.
 template <typename Row>
-void AddRows(const std::vector<Row>& added, uint64_t Row::* weight, std::vector<Row>* rows) {
+void AddRows(const std::vector<Row>& added, uint64_t Row::* weight, std::vector<Row>* rows,
+             size_t count = TopReport::kRowsMax) {
   Tally<Row> sum(weight);
   sum.Add(*rows);
   sum.Add(added);
-  *rows = sum.Heaviest(TopReport::kRowsMax);
+  *rows = sum.Heaviest(count);
 }
 
 // Returns true if `user` may GET the key. With `is_prefix`, that must hold for all keys that begin

@@ -4,6 +4,7 @@ import contextlib
 import json
 import pathlib
 import threading
+import uuid
 
 import pytest
 
@@ -64,11 +65,24 @@ def test_top_sees_the_calls_of_all_members(start_cluster):
     assert (unprefixed["name"], unprefixed["db"]) == ('""', 3)
     assert (report["large_keys"][0]["name"], report["large_keys"][0]["db"]) == ('"large\\x1b"', 3)
     assert report["hot_keys"][0]["name"] == "hot" and "get" in names(report["commands"])
-    assert any(name.endswith(" user=default name=worker") for name in names(report["clients"]))
+    assert "127.0.0.1 user=default name=worker" in names(report["clients"])
     assert ("debug", f"node {leader.id}") in [(row["command"], row["node"]) for row in report["slow"]]
 
     busy.kill()
     wait_until("top names the missing member", lambda: top(asked)["missing"] == [f"node {busy.id}"], 60)
+
+
+def test_prefixes_come_from_the_keys(node, client, chance):
+    kinds = {"celery-task-meta-": lambda: uuid.UUID(bytes=chance.randbytes(16)),
+             ":1:views.decorators.cache.cache_page.": lambda: chance.randbytes(16).hex() + ".en-us.UTC",
+             "laravel_cache_": lambda: base64.b64encode(chance.randbytes(18)).decode(),
+             "PHPSESSID": lambda: chance.randbytes(16).hex(),
+             "tenant/": lambda: f"{chance.randrange(20)}/{chance.getrandbits(64)}",
+             "order": lambda: f"{chance.getrandbits(64):030}",
+             "": lambda: str(uuid.UUID(bytes=chance.randbytes(16))).upper()}
+    for prefix, make_id in kinds.items():
+        ok(client.command("MSET", *(word for _ in range(2000) for word in (f"{prefix}{make_id()}", 1))))
+    assert {row["name"].strip('"'): row["keys"] for row in top(node)["prefixes"]} == dict.fromkeys(kinds, 2000)
 
 
 def test_top_covers_all_shards(start_shards):
