@@ -27,7 +27,8 @@ constexpr health::Kind kArchiveBehind = {
     "RAFT.ARCHIVE FORGET"};
 constexpr health::Kind kArchiveFailed = {
     "archive-failed", health::Severity::kDegraded, health::kNoEffect,
-    "remove the cause, or archive into a new location; a restarted archiver checks again at once"};
+    "remove the cause, and restart the archiver, which then checks again; or run RAFT.ARCHIVE "
+    "FORGET, and archive into a new location"};
 
 bool HoldsOnlyReports(const raft::Entry& entry) {
   std::string_view in = entry.bytes();
@@ -91,12 +92,8 @@ Status ArchiveService::Change(const StateChange& change) {
 
 Status ArchiveService::Report(uint64_t generation, ArchiveState archive) {
   KIWI_RETURN_IF_ERROR(CheckArchiver(generation));
-  // A single run must not hide that the archiver of another location has died.
-  const ArchiveState known = state().archive;
-  if (archive.patience_ms == 0 && known.patience_ms != 0) {
-    if (archive.location != known.location) return {};
-    archive.patience_ms = known.patience_ms;
-  }
+  // A single run must not hide that the archiver has died.
+  if (archive.patience_ms == 0) archive.patience_ms = state().archive.patience_ms;
   return Change({.generation = generation, .archive = std::move(archive)});
 }
 
@@ -146,7 +143,7 @@ void ArchiveService::AddStats(metrics::Report& out) const {
               "Unix time until which the archive restores all writes; 0: it restores nothing."},
              now.archive.restores_until_unix_ms() / 1000);
   rows.Gauge({"kiwi_archive_verified_timestamp_seconds",
-              "Unix time of the last restore drill that has passed; 0: none."},
+              "Unix time until which drills have replayed all archived writes; 0: none."},
              now.archive.verified_unix_ms / 1000);
 }
 
@@ -182,7 +179,9 @@ Result<ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex i
                               "lost committed writes. Archive into a new directory",
                               index));
   }
-  node_.persister().SetArchived(index);
+  // Once an archive is recorded, only its reports move the hold. This caller may be a second
+  // archiver, which learns from the reply that it must stop.
+  if (state().archive.location.empty()) node_.persister().SetArchived(index);
   const raft::LogIndex last = std::min(status.commit_index, engine_.disk().log().LastIndex());
   piece.complete = current && piece.leads && index >= status.commit_index;
   if (index >= last) return piece;

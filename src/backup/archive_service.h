@@ -44,8 +44,8 @@ class ArchiveService final : private keyspace::RecordListener {
   // running node may compact entries that the archiver still needs.
   ArchiveService(request::Engine* engine, Clock* clock);
 
-  // Returns the entries after `index`, which log compaction then keeps for a while. Returns
-  // kMismatch if the archive was made from a different log history than this node's.
+  // Returns the entries after `index`, or kMismatch if the archive was made from a different log
+  // history than this node's.
   //
   // Once `index` has reached `goal`, the archiver's own reports wait for another write. Otherwise
   // storing one report would cause the next.

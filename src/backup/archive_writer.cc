@@ -2,6 +2,7 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
 #include <set>
 #include <utility>
 
@@ -198,6 +199,20 @@ Status Writer::AddBackup(const Backup& backup) {
   return CommitAndClean();
 }
 
+void Writer::NoteDataBytes(uint64_t bytes) {
+  if (manifest_.backups.empty()) return;
+  uint64_t& noted = manifest_.backups.back().data_bytes;
+  noted = std::max(noted, bytes);
+}
+
+Status Writer::RecordDrill(const std::vector<Backup>& drilled) {
+  for (const Backup& backup : drilled) {
+    const auto listed = std::ranges::find(manifest_.backups, backup.unix_ms, &Backup::unix_ms);
+    if (listed != manifest_.backups.end()) listed->drill = backup.drill;
+  }
+  return Commit();
+}
+
 Status Writer::ExpireBefore(int64_t unix_ms) {
   std::vector<Backup>& backups = manifest_.backups;
   // Find the oldest backup that must be kept. Search from the newest one, so that an old backup
@@ -227,6 +242,7 @@ Result<Writer::Loss> Writer::FindLoss() const {
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListArchiveFiles(stored.folder));
   const std::set<std::string> present(names.begin(), names.end());
   Loss loss;
+  for (const Gap& gap : manifest_.Gaps()) loss.description = gap.ToStatus().message();
   const auto look_for = [&](const auto& file, bool needed_by_newest) {
     if (present.contains(stored.NameOf(file))) return;
     loss.description = stored.PathOf(file) + " is missing";

@@ -48,6 +48,10 @@ class Writer {
   // `unix_ms` must be that of the Backup. Do not call ExpireBefore in between.
   std::string NewBackupPath(int64_t unix_ms) const;
   Status AddBackup(const Backup& backup);
+  // Raises Backup::data_bytes of the newest backup. It is stored with the next change.
+  void NoteDataBytes(uint64_t bytes);
+  // Stores Backup::drill of those of `drilled` that have not expired.
+  Status RecordDrill(const std::vector<Backup>& drilled);
   // Removes the files that are not needed to restore to `unix_ms` or any later time.
   Status ExpireBefore(int64_t unix_ms);
   // Makes the next frame begin a new log file.
@@ -57,7 +61,8 @@ class Writer {
     std::string description;   // Empty if nothing is missing.
     bool hits_newest = false;  // A restore from the newest backup needs a missing file.
   };
-  // Checks that the manifest can be read, and that all its files exist. Reads none of them.
+  // Checks that the manifest can be read and has no gap, and that all its files exist. Reads none
+  // of them.
   Result<Loss> FindLoss() const;
 
  private:

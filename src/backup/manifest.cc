@@ -80,6 +80,21 @@ Status Gap::ToStatus() const {
           fmt::format("the archive has a gap: it lacks the entries {} to {}", first, last)};
 }
 
+raft::LogIndex Manifest::EndOfPeriod(size_t i) const {
+  return std::max(backups[i].index, i + 1 < backups.size() ? backups[i + 1].index : last_index);
+}
+
+int64_t Manifest::VerifiedUntilUnixMs() const {
+  int64_t until_unix_ms = 0;
+  for (size_t i = 0; i < backups.size(); ++i) {
+    const DrillOutcome& drill = backups[i].drill;
+    if (drill.unix_ms == 0 || !drill.fault.empty()) break;
+    until_unix_ms = drill.until_unix_ms;
+    if (drill.last_index < EndOfPeriod(i)) break;
+  }
+  return until_unix_ms;
+}
+
 std::vector<Gap> Manifest::Gaps() const {
   if (backups.empty()) return {};
   std::vector<Gap> gaps;

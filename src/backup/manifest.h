@@ -3,6 +3,7 @@
 // missing means damage, even at the end of the archive.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -14,15 +15,35 @@
 
 namespace kiwi::backup {
 
+// The outcome of the last restore drill of a period, which is a backup and the entries up to the
+// next one.
+struct DrillOutcome {
+  int64_t unix_ms = 0;  // When the drill began, or 0 if the period has had none.
+  // The last entry that the drill was to replay, and the time until which that covers all writes.
+  raft::LogIndex last_index = 0;
+  int64_t until_unix_ms = 0;
+  std::string fault;  // Empty if the drill has passed.
+
+  static auto Fields(auto& d) {
+    return std::tie(d.unix_ms, d.last_index, d.until_unix_ms, d.fault);
+  }
+  bool operator==(const DrillOutcome&) const = default;
+};
+
 struct Backup {
   raft::LogIndex index = 0;  // The backup covers the log up to this entry.
   raft::Term term = 0;
   int64_t unix_ms = 0;  // When the backup began, by the archiver's clock.
   std::string stamp;    // The serving node's build id, feature level and encryption key id.
+  // The most memory that the data have taken in a node until the next backup, or 0 if unknown.
+  uint64_t data_bytes = 0;
+  DrillOutcome drill = {};
 
   std::string FileName() const;
   std::string ObjectName() const;  // Needs only unix_ms.
-  static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
+  static auto Fields(auto& b) {
+    return std::tie(b.index, b.term, b.unix_ms, b.stamp, b.data_bytes, b.drill);
+  }
   bool operator==(const Backup&) const = default;
 };
 
@@ -57,6 +78,11 @@ struct Manifest {
   std::vector<Backup> backups;    // Oldest first, like the log files.
   std::vector<LogFile> logs;
 
+  // Returns the last entry of the period that begins with backups[i].
+  raft::LogIndex EndOfPeriod(size_t i) const;
+  // Returns the time until which drills have replayed all writes since the oldest backup without a
+  // finding, or 0.
+  int64_t VerifiedUntilUnixMs() const;
   // Returns the gaps after the oldest backup.
   std::vector<Gap> Gaps() const;
   // Returns true if there is a backup, and no gap between the newest backup and last_index.

@@ -53,15 +53,14 @@ bool DownloadFailed(const Status& status) {
   return status.code() == StatusCode::kNetwork || status.code() == StatusCode::kNoSpace;
 }
 
-// Returns the skip decisions in the entries after `index`.
-Result<std::vector<raft::PoisonSkip>> FindSkippedPoison(const Reader& archive,
-                                                        raft::LogIndex index) {
+// Returns the skip decisions in the entries after `index`, up to `last`.
+Result<std::vector<raft::PoisonSkip>> FindSkippedPoison(const Reader& archive, raft::LogIndex index,
+                                                        raft::LogIndex last) {
   std::vector<raft::PoisonSkip> skipped;
-  const Status read =
-      archive.ForEachEntry(index + 1, raft::kNoLimit, [&skipped](const raft::Entry& entry) {
-        if (const auto skip = raft::ReadPoisonSkip(entry)) skipped.push_back(*skip);
-        return Status();
-      });
+  const Status read = archive.ForEachEntry(index + 1, last, [&skipped](const raft::Entry& entry) {
+    if (const auto skip = raft::ReadPoisonSkip(entry)) skipped.push_back(*skip);
+    return Status();
+  });
   // Ignore other errors: Replayer reports a damaged entry if it gets that far.
   if (DownloadFailed(read)) return read;
   return skipped;
@@ -87,15 +86,15 @@ Status CheckFreeOfPoison(const Reader& archive, const Backup& backup,
 class Replayer {
  public:
   Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
-           keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
-           datadir::CheckpointHost* host)
+           keyspace::Keyspace* keyspace, datadir::CheckpointHost* host)
       : target_(target),
         feature_level_(feature_level),
         end_min_(archive.manifest().backups.back().index),
         keyspace_(*keyspace),
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
-        applier_(keyspace, checkpointer, nullptr, host->clock) {}
+        checkpointer_(keyspace, unused_files_.get()),
+        applier_(keyspace, &checkpointer_, nullptr, host->clock) {}
 
   Status Run(const std::vector<raft::PoisonSkip>& skipped) {
     for (const raft::PoisonSkip& skip : skipped) applier_.SkipPoison(skip);
@@ -181,6 +180,8 @@ class Replayer {
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;
   EntryCursor cursor_;
+  const std::unique_ptr<storage::Files> unused_files_ = storage::OpenMemoryFiles();
+  keyspace::Checkpointer checkpointer_;
   request::Applier applier_;
   bool reached_ = false;
 };
@@ -188,9 +189,8 @@ class Replayer {
 // Calls `take` with the newest backup before the target. If that backup is unreadable
 // or `take` fails, logs a warning and tries the next older backup. If all of them fail, returns the
 // first error.
-Status ChooseBackup(const Reader& archive, const RestoreSource& source,
+Status ChooseBackup(const Reader& archive, const Target& target,
                     FunctionRef<Status(const Backup&)> take) {
-  const Target& target = source.until;
   Status first_error;
   const std::vector<Backup>& backups = archive.manifest().backups;
   for (auto backup = backups.rbegin(); backup != backups.rend(); ++backup) {
@@ -198,7 +198,7 @@ Status ChooseBackup(const Reader& archive, const RestoreSource& source,
     const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
     Status status = host.ok() ? take(*backup) : host.status();
-    if (status.ok() || DownloadFailed(status) || !source.falls_back) return status;
+    if (status.ok() || DownloadFailed(status)) return status;
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
     if (first_error.ok()) first_error = status;
   }
@@ -243,6 +243,24 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
   return image;
 }
 
+Status Image::Verify(const Reader& archive, const Backup& backup, raft::LogIndex last_index,
+                     const Keys& keys, uint64_t feature_level) {
+  // A poison record stalls the cluster until it is skipped, so the search can end with the
+  // following period. Otherwise each period's drill would download all later ones.
+  const std::vector<Backup>& backups = archive.manifest().backups;
+  const auto later = std::ranges::upper_bound(backups, last_index, {}, &Backup::index);
+  KIWI_ASSIGN_OR_RETURN(const std::vector<raft::PoisonSkip> skipped,
+                        FindSkippedPoison(archive, backup.index,
+                                          later == backups.end() ? raft::kNoLimit : later->index));
+  KIWI_RETURN_IF_ERROR(CheckFreeOfPoison(archive, backup, skipped));
+  KIWI_RETURN_IF_ERROR(archive.ReadHost(backup).status());
+  Image image;
+  const std::string path = archive.PathOf(backup);
+  KIWI_RETURN_IF_ERROR(image.LoadBackup(path, keys, feature_level).WithContext(path));
+  const Target end = {.position = raft::RecordPosition{.index = last_index + 1}, .unix_ms = {}};
+  return Replayer(archive, end, feature_level, image.keyspace_.get(), &image.host_).Run(skipped);
+}
+
 Image Image::Empty(keyspace::KeyspaceOptions options, Clock* clock) {
   options.hash_seed = EntropySeed();
   Image image;
@@ -278,18 +296,15 @@ Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_
   KIWI_ASSIGN_OR_RETURN(const Reader reader, Reader::Open(source.path, keys));
   std::vector<raft::PoisonSkip> skipped;
   const auto load = [&](const Backup& backup) -> Status {
-    KIWI_ASSIGN_OR_RETURN(skipped, FindSkippedPoison(reader, backup.index));
+    KIWI_ASSIGN_OR_RETURN(skipped, FindSkippedPoison(reader, backup.index, raft::kNoLimit));
     KIWI_RETURN_IF_ERROR(CheckFreeOfPoison(reader, backup, skipped));
     const std::string path = reader.PathOf(backup);
     return LoadBackup(path, keys, feature_level).WithContext(path);
   };
-  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source, load));
+  KIWI_RETURN_IF_ERROR(ChooseBackup(reader, source.until, load));
   KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", source.path, host_.meta.index);
-  const std::unique_ptr<storage::Files> unused = storage::OpenMemoryFiles();
-  keyspace::Checkpointer checkpointer(keyspace_.get(), unused.get());
   KIWI_RETURN_IF_ERROR(
-      Replayer(reader, source.until, feature_level, keyspace_.get(), &checkpointer, &host_)
-          .Run(skipped));
+      Replayer(reader, source.until, feature_level, keyspace_.get(), &host_).Run(skipped));
   // Name the image after the restored point, because two restores to that point may begin with
   // different backups.
   name_ =

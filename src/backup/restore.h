@@ -23,9 +23,10 @@ struct RestoreSource {
   std::string path;       // A backup or an archive.
   Target until = {};      // Only for an archive.
   bool keep_ttl = false;  // Keys keep the TTL that they had at the restored point.
-  // If false, a damaged backup of an archive fails the restore, although an older one may work.
-  bool falls_back = true;
 };
+
+class Reader;
+struct Backup;
 
 using KeyFilter = std::function<bool(std::string_view key)>;
 
@@ -37,6 +38,10 @@ class Image {
   // caller must call lua::ReserveApplyInterpreter.
   static Result<Image> Load(const RestoreSource& source, const Keys& keys, uint64_t feature_level,
                             Clock* clock);
+  // Loads this very backup, replays the archive up to `last_index`, and discards the result. Fails
+  // like Load.
+  static Status Verify(const Reader& archive, const Backup& backup, raft::LogIndex last_index,
+                       const Keys& keys, uint64_t feature_level);
   // Returns an image without keys, whose replicated clock is the Unix time of `clock`.
   static Image Empty(keyspace::KeyspaceOptions options, Clock* clock);
 

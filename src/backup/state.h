@@ -39,8 +39,8 @@ struct ArchiveState {
   bool restorable = false;
   std::string fault;  // Why something could not be stored or found.
 
-  int64_t drill_unix_ms = 0;     // When the last restore drill began,
-  int64_t verified_unix_ms = 0;  // and the last one that has passed.
+  int64_t drill_unix_ms = 0;     // When the last restore drill began.
+  int64_t verified_unix_ms = 0;  // See Manifest::VerifiedUntilUnixMs.
   std::string drill_fault;
   // The backup from which a restore is known to fail.
   int64_t damaged_backup_unix_ms = 0;
@@ -54,6 +54,15 @@ struct ArchiveState {
   }
   bool operator==(const ArchiveState&) const = default;
 };
+
+// Returns the reason for refusing an archiver whose archive is not the recorded one. The log is
+// kept for only one archive, so a second would get gaps.
+inline std::string SecondArchiveError(const ArchiveState& recorded) {
+  return "another archiver has stored this cluster's log up to entry " +
+         std::to_string(recorded.index) + " in " + recorded.location +
+         ", perhaps on another machine, and a cluster has only one archive. To replace that "
+         "archive, stop its archiver and run RAFT.ARCHIVE FORGET";
+}
 
 struct State {
   // Backups carry this record into clones and recovered clusters, which must ignore it.

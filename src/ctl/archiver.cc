@@ -22,6 +22,7 @@
 #include "backup/cluster_archive.h"
 #include "backup/location.h"
 #include "backup/state.h"
+#include "backup/target.h"
 #include "base/clock.h"
 #include "base/fields.h"
 #include "base/mutex.h"
@@ -192,14 +193,20 @@ class ArchiveReporter {
   ArchiveReporter(std::string location, ArchiveSource* source, Clock* clock)
       : location_(std::move(location)), source_(*source), clock_(clock) {}
 
-  // Continues from the cluster's record in a reply to RAFT.ARCHIVE FETCH, if that describes this
-  // archive. Only the first call for a generation has an effect.
-  void Resume(const backup::Manifest& manifest, const Value& fetched) {
-    if (std::exchange(generation_, manifest.generation) == manifest.generation) return;
-    state_ = Decode<backup::ArchiveState>(fetched["report"].text).value_or(backup::ArchiveState());
-    if (state_.location != location_ || manifest.backups.empty()) state_ = {};
+  // Returns kMismatch if the cluster's record in a reply to RAFT.ARCHIVE FETCH describes another
+  // archive. Otherwise the first call for a generation continues from that record.
+  Status Resume(const backup::Manifest& manifest, const Value& fetched) {
+    const backup::ArchiveState recorded =
+        Decode<backup::ArchiveState>(fetched["report"].text).value_or(backup::ArchiveState());
+    if (!recorded.location.empty() && !Describes(recorded, manifest)) {
+      generation_ = 0;  // Not even the failure may overwrite the record.
+      return {StatusCode::kMismatch, backup::SecondArchiveError(recorded)};
+    }
+    if (std::exchange(generation_, manifest.generation) == manifest.generation) return {};
+    state_ = manifest.backups.empty() ? backup::ArchiveState() : recorded;
     state_.location = location_;
     sent_.reset();
+    return {};
   }
   backup::ArchiveState& state() { return state_; }
 
@@ -239,6 +246,17 @@ class ArchiveReporter {
   }
 
  private:
+  // Paths prove little: an archive can move, and two machines can have the same path. But only
+  // stored entries are reported, so an archive that ends before the record is not the recorded one.
+  bool Describes(const backup::ArchiveState& recorded, const backup::Manifest& manifest) const {
+    const std::vector<backup::Backup>& backups = manifest.backups;
+    const bool reaches =
+        !backups.empty() && manifest.EndOfPeriod(backups.size() - 1) >= recorded.index;
+    if (recorded.location == location_) return reaches || !recorded.restorable;
+    return reaches &&
+           std::ranges::count(backups, recorded.backup_unix_ms, &backup::Backup::unix_ms) != 0;
+  }
+
   const std::string location_;
   ArchiveSource& source_;
   Clock* const clock_;
@@ -287,10 +305,30 @@ int64_t RetainedSinceMs(const std::vector<backup::Backup>& backups, const Archiv
 // The drills of one shard. They outlive an Archiver, whose end must not wait for one.
 struct Drills {
   std::future<DrillResult> running;
-  int64_t backup_unix_ms = 0;  // The backup that the last drill has loaded, or 0 before the first.
-  // The most memory that the data have taken in a node since the last backup began.
-  uint64_t data_bytes = 0;
+  bool begun = false;            // This process has begun a drill.
+  bool inherited_fault = false;  // The cluster has reported a fault before that.
+  std::string obstacle;          // Why the last drill was incomplete.
 };
+
+std::string DescribePeriod(const backup::Backup& period) {
+  return fmt::format("the writes from {} to {}", backup::FormatUtc(period.unix_ms),
+                     backup::FormatUtc(period.drill.until_unix_ms));
+}
+
+// Returns one line for the findings in `periods`, with the newest in detail, or an empty string.
+std::string DescribeDrillFindings(const std::vector<backup::Backup>& periods) {
+  std::string line;
+  size_t earlier = 0;
+  for (const backup::Backup& period : periods) {
+    if (period.drill.fault.empty()) continue;
+    line = ArchiveReporter::FaultLine(
+        "the restore drill has failed for " + DescribePeriod(period) +
+            (earlier == 0 ? "" : fmt::format(", and for {} earlier periods", earlier)),
+        period.drill.fault);
+    ++earlier;
+  }
+  return line;
+}
 
 // Archives one shard. It keeps fetching entries during a backup, so that a long backup does not
 // cause a gap.
@@ -368,10 +406,11 @@ class Archiver {
     if ((*reply)["sharded"].number() != 0) shard_.SetSharded();
     last_error_.clear();
     refused_since_ns_.reset();
-    reporter_.Resume(manifest_, *reply);
+    KIWI_RETURN_IF_ERROR(reporter_.Resume(manifest_, *reply));
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
     if ((*reply)["leads"].number() != 0) stamp_ = (*reply)["stamp"].text;
-    drills_.data_bytes = std::max(drills_.data_bytes, UnsignedField(*reply, "data_bytes"));
+    data_bytes_ = UnsignedField(*reply, "data_bytes");
+    writer_.NoteDataBytes(data_bytes_);
 
     const uint64_t before = manifest_.last_index;
     const uint64_t committed = UnsignedField(*reply, "commit_index");
@@ -383,6 +422,7 @@ class Archiver {
                  {{"event", "gap"}, {"first", before + 1}, {"last", committed}});
       }
       writer_.ContinueAt(committed);
+      check_ns_ = 0;
       // Fetch again before starting a backup, which could compact away the entries that we need
       // next.
       return Poll();
@@ -444,9 +484,13 @@ class Archiver {
     // A node raises a condition once the archive is this much older than the next poll.
     constexpr int64_t kPatienceMs = 30'000;
     KIWI_RETURN_IF_ERROR(CheckFiles());
-    FinishDrill();
-    // Without drills, a newer backup is all the remedy that there is.
-    if (options_.drill_every_s == 0 && Restorable()) state_.drill_fault.clear();
+    KIWI_RETURN_IF_ERROR(FinishDrill());
+    drills_.inherited_fault |= !drills_.begun && !state_.drill_fault.empty();
+    state_.drill_fault = DescribeDrillFindings(manifest_.backups);
+    if (state_.drill_fault.empty() && !drills_.obstacle.empty())
+      state_.drill_fault =
+          ArchiveReporter::FaultLine("cannot run a restore drill", drills_.obstacle);
+    state_.verified_unix_ms = manifest_.VerifiedUntilUnixMs();
     if (BackupDue()) BeginBackup();
     if (DrillDue()) BeginDrill();
     state_.index = manifest_.last_index;
@@ -490,40 +534,61 @@ class Archiver {
   bool DrillDue() const {
     constexpr int64_t kRetrySMax = 3600;
     if (options_.once || options_.drill_every_s == 0 || drills_.running.valid() ||
-        backup_.valid() || !Restorable())
+        backup_.valid() || !Restorable() || manifest_.last_index < Goal())
       return false;
-    if (drills_.backup_unix_ms == 0 && !state_.drill_fault.empty()) return true;
-    const bool passed = state_.verified_unix_ms == state_.drill_unix_ms;
+    if (!drills_.begun && drills_.inherited_fault) return true;
+    // Retry early unless the period that was the newest at the last drill has passed it.
+    bool passed = false;
+    for (const backup::Backup& period : manifest_.backups) {
+      if (period.unix_ms > state_.drill_unix_ms) continue;
+      passed = period.drill.unix_ms == state_.drill_unix_ms && period.drill.fault.empty();
+    }
+    // No period may expire between two drills.
+    const int64_t every_s = std::min(options_.drill_every_s, (options_.retain_s + 1) / 2);
     return std::abs(clock_->WallMs() - state_.drill_unix_ms) / 1000 >=
-           (passed ? options_.drill_every_s : std::min(options_.drill_every_s, kRetrySMax));
+           (passed && drills_.obstacle.empty() ? every_s : std::min(every_s, kRetrySMax));
   }
 
   // The cluster records the beginning, so a drill that kills the archiver is not repeated at once.
   void BeginDrill() {
     state_.drill_unix_ms = clock_->WallMs();
-    drills_.backup_unix_ms = manifest_.backups.back().unix_ms;
-    drills_.running = std::async(std::launch::async, RunDrill, state_.location, options_.keys,
-                                 drills_.data_bytes, clock_);
+    drills_.begun = true;
+    drills_.running =
+        std::async(std::launch::async, RunDrill, state_.location, options_.keys,
+                   PlanDrill(manifest_, state_.drill_unix_ms, state_.complete_unix_ms));
   }
 
-  void FinishDrill() {
-    if (!IsReady(drills_.running)) return;
+  Status FinishDrill() {
+    if (!IsReady(drills_.running)) return {};
     const DrillResult result = drills_.running.get();
-    switch (result.verdict) {
-      case DrillResult::Verdict::kPassed:
-        state_.verified_unix_ms = state_.drill_unix_ms;
-        state_.drill_fault.clear();
-        return Announce("the restore drill has passed", {{"event", "drill"}});
-      case DrillResult::Verdict::kFailed:
-        Distrust(drills_.backup_unix_ms);
-        state_.drill_fault =
-            ArchiveReporter::FaultLine("the restore drill has failed", result.reason);
-        return Announce("warning: " + state_.drill_fault,
-                        {{"event", "drill_failed"}, {"error", result.reason}});
-      case DrillResult::Verdict::kSkipped:
-        return Announce("warning: cannot run a restore drill: " + result.reason,
-                        {{"event", "drill_skipped"}, {"error", result.reason}});
+    drills_.obstacle = result.obstacle;
+    KIWI_RETURN_IF_ERROR(writer_.RecordDrill(result.drilled));
+    if (Restorable() && !manifest_.backups.back().drill.fault.empty())
+      Distrust(manifest_.backups.back().unix_ms);
+    AnnounceDrill(result);
+    return backup_.valid() ? Status() : Expire();
+  }
+
+  void AnnounceDrill(const DrillResult& result) const {
+    bool passed = result.obstacle.empty();
+    if (!passed) {
+      Announce("warning: cannot run a restore drill: " + result.obstacle,
+               {{"event", "drill_skipped"}, {"error", result.obstacle}});
     }
+    for (const backup::Backup& period : result.drilled) {
+      if (period.drill.fault.empty()) {
+        Announce(fmt::format("replayed {} backup_index={} last={}", DescribePeriod(period),
+                             period.index, period.drill.last_index),
+                 {{"event", "replayed"},
+                  {"backup_index", period.index},
+                  {"last", period.drill.last_index}});
+        continue;
+      }
+      passed = false;
+      Announce("warning: " + DescribeDrillFindings({period}),
+               {{"event", "drill_failed"}, {"error", period.drill.fault}});
+    }
+    if (passed) Announce("the restore drill has passed", {{"event", "drill"}});
   }
 
   bool BackupDue() {
@@ -540,11 +605,11 @@ class Archiver {
   void BeginBackup() {
     ArchiverOptions options = options_;
     options.cluster = source_.cluster();
-    drills_.data_bytes = 0;
     const int64_t unix_ms = clock_->WallMs();
-    backup_ = std::async(std::launch::async, FetchLeadersBackup, std::move(options),
-                         manifest_.generation, writer_.NewBackupPath(unix_ms),
-                         backup::Backup{.unix_ms = unix_ms, .stamp = stamp_}, clock_);
+    backup_ = std::async(
+        std::launch::async, FetchLeadersBackup, std::move(options), manifest_.generation,
+        writer_.NewBackupPath(unix_ms),
+        backup::Backup{.unix_ms = unix_ms, .stamp = stamp_, .data_bytes = data_bytes_}, clock_);
   }
 
   Status FinishBackup() {
@@ -566,14 +631,14 @@ class Archiver {
     backup_pause_ms_ = 0;
     took_backup_ = true;
     KIWI_RETURN_IF_ERROR(writer_.AddBackup(backup));
-    if (!drills_.running.valid())
-      KIWI_RETURN_IF_ERROR(Expire());  // A drill may need the old files.
+    KIWI_RETURN_IF_ERROR(Expire());
     Announce(fmt::format("stored a backup index={} {}", backup.index, backup.stamp),
              {{"event", "backup"}, {"index", backup.index}, {"stamp", backup.stamp}});
     return {};
   }
 
   Status Expire() {
+    if (drills_.running.valid()) return {};  // The drill may need the old files.
     return writer_.ExpireBefore(RetainedSinceMs(manifest_.backups, options_, clock_->WallMs()));
   }
 
@@ -589,7 +654,8 @@ class Archiver {
 
   bool accepted_ = false;         // The cluster has answered a fetch for this archive.
   uint64_t connected_index_ = 0;  // The leader's last index at connection time.
-  std::string stamp_;  // Identifies the leader's build, feature level and encryption key.
+  std::string stamp_;        // Identifies the leader's build, feature level and encryption key.
+  uint64_t data_bytes_ = 0;  // The memory that the data take in a node.
   std::string last_error_;
   std::optional<int64_t> refused_since_ns_;
 

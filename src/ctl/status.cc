@@ -20,6 +20,7 @@
 #include "ctl/member.h"
 #include "ctl/output.h"
 #include "ctl/shards/resharding.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 
@@ -188,8 +189,12 @@ std::string DescribeBackups(const std::string& label, const Value& status) {
   };
   std::string text;
   if (status["backup_unix_ms"].number() != 0) {
-    text += fmt::format("{}last backup: {}, in {}\n", label, when("backup_unix_ms"),
-                        status["backup_location"].text);
+    const std::string& path = status["backup_location"].text;
+    // The backup may be on another machine, so its absence is no condition.
+    const bool missing =
+        path != status["archive_location"].text && path.starts_with('/') && !storage::Exists(path);
+    text += fmt::format("{}last backup: {}, in {}{}\n", label, when("backup_unix_ms"), path,
+                        missing ? ", which is missing on this machine" : "");
   }
   if (status["archive_location"].text.empty()) return text;
   return text + fmt::format("{}archive: {} restores {}; {}\n", label,
@@ -198,8 +203,8 @@ std::string DescribeBackups(const std::string& label, const Value& status) {
                                 ? "no moment for certain"
                                 : "all writes until " + when("archive_restores_until_unix_ms"),
                             status["archive_verified_unix_ms"].number() == 0
-                                ? "never verified"
-                                : "verified " + when("archive_verified_unix_ms"));
+                                ? "not verified"
+                                : "verified until " + when("archive_verified_unix_ms"));
 }
 
 // Returns a line with the lag of each standby, after `label`. Only a leader that the standby has

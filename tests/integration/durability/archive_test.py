@@ -326,6 +326,8 @@ def test_only_a_stored_backup_counts_and_all_nodes_know_it(start_cluster, tmp_pa
     succeeded(ctl("backup", tmp_path / "stored", node=follower))
     wait_until("all nodes know it", lambda: all(metric(node, LAST_BACKUP) > 0 for node in cluster.alive()))
     assert re.search(f"^last backup: .*Z, in {tmp_path}/stored$", ctl("status", node=cluster.leader()).stdout, re.M)
+    (tmp_path / "stored").unlink()
+    assert "stored, which is missing" in ctl("status", node=follower).stdout
     # The second backup holds the record of the first, which does not describe its clone.
     succeeded(ctl("backup", tmp_path / "second", node=follower))
     with restored(tmp_path / "second") as clone:
@@ -375,6 +377,7 @@ def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
                lambda: ok(node.command("SET", "large", "x" * 500_000)) and node.status()["first_index"] > end + 1)
     said = catch_up(node, archive)
     assert "gap in the archive" in said and "stored a backup" in said
+    assert "has a gap" in node.conditions()["archive-failed"]
     assert "lacks the entries" in refusal(archive, {"until-index": end + 2})
     assert "has a gap" in ctl("check", archive).stderr and "has a gap" in ctl("log", archive).stderr
     with restored(archive) as server:

@@ -121,16 +121,13 @@ def test_a_deleted_object_is_reported_and_followed_by_a_backup(site, store, kind
 @pytest.mark.parametrize("damage", ["flipped", pytest.param("cut", marks=pytest.mark.slow)])
 def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     name = store.keys(f"/{kind}")[-1]
-    stored = bytearray(store.get(name))
+    intact = store.get(name)
+    stored = bytearray(intact)
     stored[len(stored) // 2] ^= 1
     store.put(name, bytes(stored if damage == "flipped" else stored[:len(stored) // 2]))
-    wait_until("a drill is due", lambda: site.write() > site.leader.status()["archive_verified_unix_ms"] + 3000,
-               pause=0.5)
-    site.restart_archiver(drill_every="3s")
-    wait_until("the drill fails", lambda: "drill has failed" in site.leader.conditions().get("archive-failed", ""),
-               SECONDS)
-    site.archiver.kill()  # Its next drill would clear the condition.
+    site.restart_archiver(drill_every="1s")
     site.await_condition("archive-failed", "the restore drill has failed")
+    store.put(name, intact)
     site.restart_archiver()
     site.await_restore()
     site.await_healthy()
@@ -149,7 +146,7 @@ def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store):
         store.delete(name)
     site.start_archiver(drill_every="0s")
     site.await_healthy()
-    assert "never verified" in succeeded(ctl("status", node=site.leader))
+    assert "not verified" in succeeded(ctl("status", node=site.leader))
 
 
 def test_a_drill_notices_a_retired_key(site):

@@ -104,6 +104,8 @@ def test_an_archive_that_lacks_a_shard_is_not_restored_in_silence(start_shards, 
     said = refusal(try_recover(shards.servers, "--yes", "--from", archive))
     assert "lacks shard 2" in said and f"--from {archive}/shard-1" in said
     assert "shard 2 is not restored" in try_recover(shards.servers, "--from", archive / "shard-1").stdout
+    assert "RAFT.ARCHIVE FORGET" in refusal(ctl("archive", archive, "--once", node=shards.servers[0]))
+    ok(shards.admin("RAFT.ARCHIVE", "FORGET", index=1))
     catch_up(shards, archive)
     assert (archive / "shard-2" / "manifest").exists()
 
