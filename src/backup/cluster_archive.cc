@@ -171,6 +171,7 @@ Result<MergedImage> LoadMerged(const MergeRequest& request, const Keys& keys,
   shards::ShardId loaded = 0;
   shards::SlotSet held;
   const auto load = [&](const Origin& origin) -> Result<shards::ShardState> {
+    if (merged && request.wanted) merged->DropSlots([](uint16_t) { return false; }, request.wanted);
     const RestoreSource source = {origin.path, origin.until, request.keep_ttl};
     KIWI_ASSIGN_OR_RETURN(Image image, Image::Load(source, keys, feature_level, clock));
     shards::ShardState state = commands::LoadShardState(image.keyspace().records());

@@ -11,6 +11,7 @@
 #include "backup/location.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/process.h"
 #include "base/random.h"
 #include "commands/keys/dump.h"
 #include "keyspace/checkpoint.h"
@@ -232,15 +233,18 @@ Result<Image> Image::Load(const RestoreSource& source, const Keys& keys, uint64_
       source.until.empty() && kind != Kind::kFolder
           ? image.LoadBackup(source.path, keys, feature_level).WithContext(source.path)
           : image.LoadArchive(source, keys, feature_level));
-  raft::EntryTime& time = image.host_.clock;
-  image.unix_ms_ = UnixMs(time);
+  image.unix_ms_ = UnixMs(image.host_.clock);
   if (source.keep_ttl) {
-    // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset
-    // so that the clock does not move, and keys keep their TTL.
-    time.unix_offset_ms = clock->WallMs() - time.now_ms;
+    image.KeepTtl(clock->WallMs());
     image.name_ += " keep-ttl";
   }
   return image;
+}
+
+void Image::KeepTtl(int64_t unix_ms) {
+  // At startup, the replicated clock jumps to the wall clock minus this offset. Choose the offset
+  // so that the clock does not move.
+  host_.clock.unix_offset_ms = unix_ms - host_.clock.now_ms;
 }
 
 Status Image::Verify(const Reader& archive, const Backup& backup, raft::LogIndex last_index,
@@ -271,7 +275,10 @@ Image Image::Empty(keyspace::KeyspaceOptions options, Clock* clock) {
   return image;
 }
 
-Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level) {
+Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level,
+                         const std::function<Status()>& visit_part) {
+  // The loader's threads would not reuse the memory that an earlier image has left in other arenas.
+  ReleaseFreeMemory();
   KIWI_ASSIGN_OR_RETURN(const Kind kind, KindOf(path));
   if (kind != Kind::kFile) return {StatusCode::kNotFound, "there is no such file"};
   KIWI_ASSIGN_OR_RETURN(const auto files, OpenBackupFiles(storage::ParentPath(path), keys));
@@ -283,7 +290,8 @@ Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t fea
       raft::CheckFeatureLevel(host_.meta.membership.FeatureLevel(), feature_level));
   name_ = std::to_string(meta.id);
   keyspace_ = std::make_unique<keyspace::Keyspace>(meta.options);
-  return keyspace::CheckpointLoader(keyspace_.get(), file.get()).Load(keyspace::LoadThreads());
+  keyspace::CheckpointLoader loader(keyspace_.get(), file.get());
+  return visit_part ? loader.LoadInParts(visit_part) : loader.Load(keyspace::LoadThreads());
 }
 
 Status Image::LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level) {
@@ -321,27 +329,48 @@ keyspace::Db Image::db(int index) const {
            .log_index = host_.meta.index}};
 }
 
-void Image::DropSlots(FunctionRef<bool(uint16_t slot)> drops) {
+void Image::DropSlots(FunctionRef<bool(uint16_t slot)> drops, const KeyFilter& wanted) {
   for (int index = 0; index < keyspace_->databases(); ++index) {
     // Leave the clock at 0, so that expired keys are visited too.
     keyspace::Db db(*keyspace_, index, {.log_index = host_.meta.index});
     for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
-      if (!drops(slot)) continue;
+      const bool whole = drops(slot);
+      if (!whole && !wanted) continue;
       std::vector<std::string> keys;
-      db.ForEachInSlot(slot, [&keys](const keyspace::Object& object) {
-        keys.emplace_back(object.key());
+      db.ForEachInSlot(slot, [&](const keyspace::Object& object) {
+        if (whole || !wanted(object.key())) keys.emplace_back(object.key());
         return true;
       });
       for (const std::string& key : keys) db.Delete(key);
     }
   }
+  ReleaseFreeMemory();
 }
 
 Status Image::Merge(const Image& other, const shards::SlotSet& slots, const KeyFilter& wanted) {
   name_ += " + " + other.name_;
+  return CopyKeys(other, slots, wanted);
+}
+
+Status Image::MergeBackup(const RestoreSource& source, const shards::SlotSet& slots,
+                          const Keys& keys, uint64_t feature_level, Clock* clock) {
+  Image part;
+  const int64_t unix_ms = clock->WallMs();
+  const Status status = part.LoadBackup(source.path, keys, feature_level, [&] {
+    if (source.keep_ttl) part.KeepTtl(unix_ms);
+    return CopyKeys(part, slots, nullptr);
+  });
+  name_ += " + " + part.name_;
+  return status.WithContext(source.path);
+}
+
+Status Image::CopyKeys(const Image& other, const shards::SlotSet& slots,
+                       const KeyFilter& wanted) const {
   Status status;
   for (int index = 0; index < other.keyspace_->databases(); ++index) {
     const keyspace::Db source = other.db(index);
+    // The size leaves out hidden slots, which only database 0 can have.
+    if (index != 0 && source.size() == 0) continue;
     const auto copy = [&](const keyspace::Object& object) {
       if (wanted && !wanted(object.key())) return true;
       status = index < keyspace_->databases()

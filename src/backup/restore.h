@@ -55,11 +55,15 @@ class Image {
   // Returns database `index`, with its clock set to the time of the restored point.
   keyspace::Db db(int index) const;
 
-  // Deletes all keys of the slots for which `drops` returns true.
-  void DropSlots(FunctionRef<bool(uint16_t slot)> drops);
+  // Deletes all keys of the slots for which `drops` returns true, and those of the other slots that
+  // are not `wanted`. Returns their memory to the system.
+  void DropSlots(FunctionRef<bool(uint16_t slot)> drops, const KeyFilter& wanted = nullptr);
   // Copies the keys in `slots` from `other`, in all databases. If `wanted` is set, copies only the
   // keys for which it returns true.
   Status Merge(const Image& other, const shards::SlotSet& slots, const KeyFilter& wanted = nullptr);
+  // Works like Load and Merge for a backup file, but holds only a small part of it in memory.
+  Status MergeBackup(const RestoreSource& source, const shards::SlotSet& slots, const Keys& keys,
+                     uint64_t feature_level, Clock* clock);
   // Removes the "shard:" records, which hold the sharding metadata. Deletes no keys.
   void ForgetShard();
   // Converts a shard's data into that of an unsharded cluster, keeping only the keys that the shard
@@ -70,7 +74,13 @@ class Image {
 
  private:
   Image() = default;
-  Status LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level);
+  // With `visit_part`, the image holds only one part of the keys during each call, and none at the
+  // end.
+  Status LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level,
+                    const std::function<Status()>& visit_part = nullptr);
+  // Makes the restored point count as `unix_ms`, so that keys keep their TTL.
+  void KeepTtl(int64_t unix_ms);
+  Status CopyKeys(const Image& other, const shards::SlotSet& slots, const KeyFilter& wanted) const;
   Status LoadArchive(const RestoreSource& source, const Keys& keys, uint64_t feature_level);
 
   std::unique_ptr<keyspace::Keyspace> keyspace_;

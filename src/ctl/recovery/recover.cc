@@ -74,7 +74,7 @@ struct SlotSources {
   shards::SlotSet emptied;
 };
 
-// The backups and archives of a recovery. Keeps the data of at most two files in memory. Not
+// The backups and archives of a recovery. Keeps the data of at most one shard in memory. Not
 // thread-safe.
 class Sources {
  public:
@@ -111,7 +111,6 @@ class Sources {
   Result<std::unique_ptr<storage::FileReader>> Build(identity::Nodes& nodes,
                                                      const SlotSources& slots, bool foreign,
                                                      const identity::RecoveryPlan& plan);
-  Result<backup::Image> Load(const std::string& path, bool keep_ttl) const;
   Result<backup::Image> Assemble(const raft::Membership& group, const SlotSources& slots,
                                  const std::string& survivor_file) const;
 
@@ -259,11 +258,6 @@ Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Ta
   return file;
 }
 
-Result<Image> Sources::Load(const std::string& path, bool keep_ttl) const {
-  return Image::Load({.path = path, .keep_ttl = keep_ttl}, options_->keys,
-                     commands::SupportedFeatureLevel(), &SystemClock());
-}
-
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const SlotSet& held) {
   // The "shard ids" in `copies` are 1-based indexes into files_.
@@ -309,14 +303,16 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   if (!slots.later.empty()) parts.push_back({ends_.at(group.shard).path, slots.later});
 
   const Part& first = parts.front();
-  KIWI_ASSIGN_OR_RETURN(Image image, Load(first.path, first.keep_ttl));
+  const uint64_t level = commands::SupportedFeatureLevel();
+  KIWI_ASSIGN_OR_RETURN(Image image, Image::Load({.path = first.path, .keep_ttl = first.keep_ttl},
+                                                 options_->keys, level, &SystemClock()));
   // Remove the old shard state. A command in the bootstrap record sets the new one.
   image.keyspace().records().Remove(commands::kShardRecord);
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
   for (const Part& part : std::span(parts).subspan(1)) {
     if (part.slots.empty()) continue;
-    KIWI_ASSIGN_OR_RETURN(const Image other, Load(part.path, part.keep_ttl));
-    KIWI_RETURN_IF_ERROR(image.Merge(other, part.slots).WithContext(part.path));
+    KIWI_RETURN_IF_ERROR(image.MergeBackup({.path = part.path, .keep_ttl = part.keep_ttl},
+                                           part.slots, options_->keys, level, &SystemClock()));
   }
   return image;
 }

@@ -1,11 +1,12 @@
 """One archiver follows all shards, and every command reads their archives as one (docs/guides/restore.md)."""
+import os
 import re
 import shutil
 from time import sleep
 
 import pytest
 
-from testing.ctl import Background, ctl, recover, refusal, succeeded, try_recover
+from testing.ctl import Background, ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.resp import ok
 from testing.shards import raft_address, shard_status, start_uninitialized
 from testing.wait import wait_until
@@ -225,3 +226,20 @@ def test_an_archive_of_one_shard_grows_into_that_of_the_cluster(start_shards, ar
     catch_up(shards, archive)
     assert (archive / "manifest").exists() and [path.name for path in archive.glob("shard-*")] == ["shard-2"]
     assert re.findall(r"archive cluster=\d+ shard=(\d)", succeeded(ctl("check", archive / "shard-1"))) == ["1"]
+
+
+@pytest.mark.suite("limits")
+def test_a_restore_holds_only_one_shard_in_memory(start_shards, tmp_path):
+    shards, shard_mb = start_shards(2), 300
+    for index, server in enumerate(shards.servers):
+        tag = shards.key_on(index)
+        with server.client() as client:
+            for i in range(shard_mb * 16):
+                ok(client.command("SET", f"{{{tag}}}{i}", os.urandom(60_000)))
+    succeeded(ctl("backup", tmp_path / "backup", node=shards.servers[0]))
+    shards.migrate(0, 1, 0, 0)  # The second shard now needs both files.
+    words, env = on_raft_ports(shards.servers, "recover", "--yes", "--from", tmp_path / "backup")
+    command = [str(word) for word in ctl_command(*words)]
+    _, status, usage = os.wait4(os.posix_spawn(command[0], command, os.environ | env), 0)
+    assert status == 0 and shards.count_keys() == 2 * shard_mb * 16
+    assert usage.ru_maxrss / 1024 < 1.5 * shard_mb
