@@ -34,6 +34,7 @@
 #include "ctl/shards/topology.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
+#include "keyspace/state_kinds.h"
 #include "keyspace/types/hash_value.h"
 #include "net/resp/reply_check.h"
 #include "net/resp/request_parser.h"
@@ -64,6 +65,7 @@ class KeyRestorer {
     KIWI_ASSIGN_OR_RETURN(const backup::MergedImage source, Load());
     for (int db = 0; db < source.image.keyspace().databases(); ++db)
       KIWI_RETURN_IF_ERROR(Plan(source.image.db(db), static_cast<uint64_t>(db), source.slots));
+    PrintNote("left behind: " + keyspace::StateKindsExcept({keyspace::StateKind::kKeys}));
     KIWI_RETURN_IF_ERROR(AskConsent());
     bar_.emplace();
     const Status sent = Send(source.image);

@@ -18,6 +18,7 @@
 #include "ctl/import/target.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/file_reader.h"
+#include "keyspace/state_kinds.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -42,6 +43,10 @@ class FileImport {
     for (const std::string& file : files) KIWI_RETURN_IF_ERROR(Survey(file).WithContext(file));
     KIWI_RETURN_IF_ERROR(target_->Connect(""));
     target_->PlanMemory(needs_);
+    using enum keyspace::StateKind;
+    report_->Plan("left behind",
+                  keyspace::StateKindsExcept({kKeys, kFunctions}) +
+                      (needs_.replays ? ", unless a command in the file creates them" : ""));
     KIWI_RETURN_IF_ERROR(CheckCommands());
     if (!options_.keep_going && report_->missing() > 0) return report_->StopUnlessKeepGoing();
     KIWI_RETURN_IF_ERROR(target_->Check(needs_));

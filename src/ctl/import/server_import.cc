@@ -29,6 +29,7 @@
 #include "ctl/import/user_copier.h"
 #include "ctl/output.h"
 #include "ctl/queries.h"
+#include "keyspace/state_kinds.h"
 #include "search/import/index_copier.h"
 
 namespace kiwi::ctl {
@@ -220,6 +221,10 @@ class ServerImport {
   // ACL users are copied only from the first master, so this reports the users that exist only on
   // other masters.
   Status CheckOtherUsers();
+  // Returns the database and the EVENTS ADD of each of the source's event rules.
+  Result<std::vector<std::pair<uint64_t, Command>>> ReadEventRules();
+  // Call this after the comparison, because a rule creates and changes its stream.
+  Status CopyEventRules();
 
   // Appends a replica feed to feeds_, or a scan feed if the server refuses PSYNC.
   Status OpenFeed(SourceServer* server);
@@ -306,6 +311,7 @@ Status ServerImport::Run() {
     KIWI_RETURN_IF_ERROR(Follow());
     KIWI_RETURN_IF_ERROR(Verify());
   } else {
+    KIWI_RETURN_IF_ERROR(CopyEventRules());
     report_->Warn(
         std::string("nothing was compared, and later writes to the source are missing") +
         (source_.several() ? ". Keys of slots that moved meanwhile can be missing too" : "") +
@@ -410,6 +416,11 @@ Status ServerImport::Check() {
   KIWI_RETURN_IF_ERROR(plan_.PlanTypes(info_, signals_->stop));
   KIWI_RETURN_IF_ERROR(plan_.PlanSettings(info_));
   KIWI_RETURN_IF_ERROR(indexes_.Read());
+  if (!options_.keep_going) KIWI_RETURN_IF_ERROR(ReadEventRules().status());
+  using enum keyspace::StateKind;
+  report_->Plan("left behind", keyspace::StateKindsExcept(
+                                   {kKeys, kFunctions, kUsers, kOptions, kIndexes, kEventRules}) +
+                                   ", if the source has any");
   if (options_.cutover || options_.dry_run) {
     KIWI_RETURN_IF_ERROR(PlanCutover());
   } else if (follows()) {
@@ -506,6 +517,33 @@ Status ServerImport::CheckOtherUsers() {
           "the " + user, "users are copied from " + source_.first().address().address.ToString() +
                              ", which lacks it (see --skip-users)"));
     }
+  }
+  return {};
+}
+
+Result<std::vector<std::pair<uint64_t, Command>>> ServerImport::ReadEventRules() {
+  std::vector<std::pair<uint64_t, Command>> rules;
+  for (uint64_t db = 0; SourceIsKiwi(); ++db) {
+    KIWI_ASSIGN_OR_RETURN(const Value list, source_.first().Ask(db, {"EVENTS", "LIST"}));
+    // ERR follows the last database, and comes from versions without events.
+    if (list.error && list.error_code() != "ERR") report_->Miss("the event rules", list.text);
+    if (list.error) break;
+    for (const Value& rule : list.items) {
+      Command add = {
+          "EVENTS",        "ADD",    rule["stream"].text, "PREFIX", rule["prefix"].text, "ON",
+          rule["on"].text, "MAXLEN", rule["maxlen"].text};
+      if (rule["values"].number() != 0) add.emplace_back("VALUES");
+      rules.emplace_back(db, std::move(add));
+    }
+  }
+  return rules;
+}
+
+Status ServerImport::CopyEventRules() {
+  KIWI_ASSIGN_OR_RETURN(const auto rules, ReadEventRules());
+  for (const auto& [db, add] : rules) {
+    KIWI_ASSIGN_OR_RETURN(const Value reply, target_->pipeline().Ask(db, add));
+    if (reply.error) report_->Miss("the event rule of " + KeyName(db, add[2]), reply.text);
   }
   return {};
 }
@@ -679,6 +717,7 @@ Status ServerImport::Verify() {
   KIWI_RETURN_IF_ERROR(CheckNoWrites());
   KIWI_RETURN_IF_ERROR(indexes_.Read());
   KIWI_RETURN_IF_ERROR(indexes_.Copy());
+  KIWI_RETURN_IF_ERROR(CopyEventRules());
   // Copy the ACL users once more, because CLIENT PAUSE does not block ACL changes.
   KIWI_RETURN_IF_ERROR(UpdateUsers(/*last=*/true));
   if (!options_.cutover) KIWI_RETURN_IF_ERROR(CheckReplicas());

@@ -47,6 +47,7 @@
 #include "ctl/recovery/addresses.h"
 #include "ctl/recovery/watch.h"
 #include "ctl/status.h"
+#include "keyspace/state_kinds.h"
 #include "raft/core/confchange.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/job.h"
@@ -877,6 +878,12 @@ class Recovery {
               "all writes of an earlier recovery, if the nodes that do not answer have continued "
               "to serve");
     DescribeUsers(part);
+    if (!options_.from.empty() && !context_.IsForeign(group) && part.start.generation &&
+        part.start.generation->users.version != 0) {
+      using enum keyspace::StateKind;
+      ShowLine("note", keyspace::StateKindsExcept({kKeys, kUsers}) +
+                           " keep the newest version that a node has");
+    }
     for (const identity::Reservation& reservation : part.plan.record.reservations)
       ShowLine("uses", NameNode(*group.Find(reservation.node)));
     for (const raft::Member& member : part.plan.absent)
