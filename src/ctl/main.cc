@@ -1117,6 +1117,10 @@ class CommandLine {
     command->add_flag("--keep-going", import_.keep_going,
                       "Report and skip anything that cannot be imported");
     command->add_flag("--skip-users", import_.skip_users, "Do not copy ACL users");
+    command
+        ->add_flag("--widen-users", import_.widen_users,
+                   "Let Kiwi's users gain the rights that they have in the source")
+        ->excludes("--skip-users");
     command->add_flag("--skip-settings", import_.skip_settings,
                       "Do not copy settings, such as the eviction policy");
     command->add_flag("--skip-compare", import_.skip_compare,

@@ -115,7 +115,7 @@ def interrupt_cutovers(start, node, chance, folder, *, rounds, keys, cluster=Fal
     sentinels = start_sentinels(servers[0], 3, down_after) if down_after else []
     url = source_url(servers[0]) if psync else managed_url(servers)
     counters = start_counters(lambda half: servers[half if cluster else 0], keys)
-    words = ("--cutover", "--flush", "--yes", url)
+    words = ("--cutover", "--flush", "--yes", "--widen-users", url)  # The rounds change a user's rights.
 
     for _ in range(rounds):
         if not psync:

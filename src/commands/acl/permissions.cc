@@ -169,6 +169,42 @@ AclPermissions::AclPermissions(const AclUserRules& rules, uint64_t feature_level
   }
 }
 
+bool AclPermissions::Includes(const Selector& wide, const Selector& narrow) {
+  if (narrow.allowed.none() && narrow.first_args.empty()) return true;
+  const AclSelectorRules& ours = wide.rules;
+  const AclSelectorRules& theirs = narrow.rules;
+  const auto has_first_arg = [&wide](const FirstArg& wanted) {
+    return wide.allowed.test(static_cast<size_t>(wanted.command_id)) ||
+           std::ranges::any_of(wide.first_args, [&wanted](const FirstArg& own) {
+             return own.command_id == wanted.command_id && own.arg == wanted.arg;
+           });
+  };
+  const auto has_keys = [&ours](const AclKeyPattern& wanted) {
+    const std::string prefix = wanted.pattern.substr(0, wanted.pattern.find_first_of("*?[\\"));
+    return std::ranges::any_of(ours.keys, [&](const AclKeyPattern& own) {
+      return (own.access & wanted.access) == wanted.access &&
+             (own.pattern == wanted.pattern || GlobMatchesPrefix(own.pattern, prefix));
+    });
+  };
+  const auto has_channels = [&wide](const std::string& wanted) {
+    return AllowsChannel(wide, wanted, /*is_pattern=*/true);
+  };
+  return (narrow.allowed & ~wide.allowed).none() &&
+         std::ranges::all_of(narrow.first_args, has_first_arg) &&
+         (ours.all_keys || (!theirs.all_keys && std::ranges::all_of(theirs.keys, has_keys))) &&
+         (theirs.all_channels ? ours.all_channels
+                              : std::ranges::all_of(theirs.channels, has_channels)) &&
+         (!ours.databases ||
+          (theirs.databases && std::ranges::includes(*ours.databases, *theirs.databases)));
+}
+
+bool AclPermissions::Includes(const AclPermissions& other) const {
+  return unrestricted_ || std::ranges::all_of(other.selectors_, [this](const Selector& narrow) {
+           return std::ranges::any_of(
+               selectors_, [&narrow](const Selector& wide) { return Includes(wide, narrow); });
+         });
+}
+
 // --- checks ---
 
 // Caches the keys of the command being checked, so that they are not extracted again for each

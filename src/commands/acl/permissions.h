@@ -57,6 +57,9 @@ class AclPermissions {
 
   // Returns true if everything is allowed, including the commands of future versions.
   bool unrestricted() const { return unrestricted_; }
+  // Returns true if `other` certainly allows nothing more. It may return false although that holds,
+  // because patterns are compared only by their text and their literal prefix.
+  bool Includes(const AclPermissions& other) const;
   // Checks whether the call is allowed. Its arity must already be valid. `db` is the database that
   // will be selected when the call runs.
   Denied Check(const commands::Command& command, commands::Args args, int64_t db) const;
@@ -93,6 +96,7 @@ class AclPermissions {
   class KeyCache;
 
   static Selector Compile(const AclSelectorRules& rules, uint64_t feature_level);
+  static bool Includes(const Selector& wide, const Selector& narrow);
   static const CommandSet& Everything();
   static CommandSet SetOf(const commands::Command& command);
   // Returns the category's commands and their subcommands, or nothing for an unknown name.

@@ -25,6 +25,7 @@ struct ImportOptions {
   bool unpause = false;   // Imports nothing, and undoes the pause of a cutover.
   bool finish = false;    // Imports nothing, and ends the import mode of an abandoned import.
   bool skip_users = false;
+  bool widen_users = false;  // Lets users that Kiwi already has gain rights.
   bool skip_settings = false;
   bool skip_compare = false;
 

@@ -495,7 +495,9 @@ Status ServerImport::CheckUsers(const std::string& default_password) {
   users_ =
       std::make_unique<UserCopier>(&source_, &target_->pipeline(),
                                    UserCopier::Options{.default_password = default_password,
-                                                       .channels_are_open = SourceIsBefore(6, 2)},
+                                                       .channels_are_open = SourceIsBefore(6, 2),
+                                                       .may_widen = options_.widen_users,
+                                                       .source_is_kiwi = SourceIsKiwi()},
                                    report_);
   KIWI_RETURN_IF_ERROR(users_->Check());
   return source_.several() ? CheckOtherUsers() : Status();

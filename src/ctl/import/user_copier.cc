@@ -5,10 +5,15 @@
 
 #include <algorithm>
 #include <iterator>
+#include <optional>
 #include <sstream>
+#include <string_view>
 #include <utility>
 
 #include "base/text.h"
+#include "commands/acl/permissions.h"
+#include "commands/acl/rules.h"
+#include "commands/core/command.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 
@@ -62,6 +67,37 @@ bool IsUnrestricted(const UserRules& rules) {
 
 // Such is the default user of a new server, whom no change can give more.
 bool IsOpenToAll(const UserRules& rules) { return IsUnrestricted(rules) && NeedsNoPassword(rules); }
+
+std::optional<acl::AclUserRules> ParseUserRules(const UserRules& words) {
+  const std::vector<std::string_view> views(words.begin(), words.end());
+  std::vector<std::string> rules;
+  if (acl::JoinSelectors(views, &rules) != nullptr) return std::nullopt;
+  acl::AclUserRules user;
+  for (const std::string& rule : rules) {
+    if (acl::ApplyAclRule(rule, {.check_names = false}, &user) != acl::AclError::kNone)
+      return std::nullopt;
+  }
+  return user;
+}
+
+bool MayGainRights(const UserRules& before, const UserRules& after) {
+  if (IsOpenToAll(before)) return false;
+  const std::optional<acl::AclUserRules> from = ParseUserRules(before);
+  const std::optional<acl::AclUserRules> to = ParseUserRules(after);
+  return !from || !to || (to->on && !from->on) ||
+         !acl::AclPermissions(*from).Includes(acl::AclPermissions(*to));
+}
+
+// Returns true if the rules deny administrative commands one by one, and so miss Kiwi's own.
+bool MissesRaftCommands(const UserRules& words) {
+  const std::optional<acl::AclUserRules> user = ParseUserRules(words);
+  if (!user) return false;
+  const acl::AclPermissions permissions(*user);
+  const auto allows = [&permissions](const std::vector<std::string_view>& args) {
+    return !permissions.Check(*commands::CommandTable::Get().Find(args), args, 0);
+  };
+  return allows({"RAFT.FETCH_BACKUP", "0"}) && !allows({"ACL", "SETUSER", "name"});
+}
 
 std::string DescribeRights(UserRules rules) {
   std::erase_if(rules, [](const std::string& rule) { return rule.starts_with('#'); });
@@ -118,7 +154,8 @@ Status UserCopier::Check() {
   wanted_ = ParseUsers(theirs);
   login_ = ours[1].text;
   enabled_ = true;
-  for (const auto& [name, rules] : ParseUsers(ours[0])) {
+  own_ = ParseUsers(ours[0]);
+  for (const auto& [name, rules] : own_) {
     const auto other = wanted_.find(name);
     if (other == wanted_.end()) {
       report_->Warn("Kiwi keeps its user " + name + ", which the source lacks");
@@ -129,7 +166,11 @@ Status UserCopier::Check() {
                                 DescribeRights(other->second)));
     }
   }
-  return {};
+  for (const auto& [name, rules] : wanted_) {
+    const bool kept = own_.contains(name) && WhyKeepOwn(name, own_.at(name), rules) != Keep::kNo;
+    if (!kept && RefusesToWiden(name, rules)) handled_[name] = rules;
+  }
+  return handled_.empty() ? Status() : report_->StopUnlessKeepGoing();
 }
 
 Status UserCopier::Refresh() {
@@ -206,6 +247,31 @@ bool UserCopier::KeepsOwn(const std::string& name, const Rules& own, const Rules
   return why != Keep::kNo;
 }
 
+UserCopier::Rules UserCopier::WithChannels(Rules rules) const {
+  rules.insert(rules.begin(), options_.channels_are_open ? "allchannels" : "resetchannels");
+  return rules;
+}
+
+bool UserCopier::RefusesToWiden(const std::string& name, const Rules& theirs) {
+  if (options_.may_widen) return false;
+  if (!options_.source_is_kiwi && MissesRaftCommands(theirs)) {
+    report_->Miss("the user " + name,
+                  "its rules would also allow Kiwi's own administrative commands, such as "
+                  "RAFT.FETCH_BACKUP; add -@admin to them, or see --widen-users");
+    return true;
+  }
+  const auto own = own_.find(name);
+  if (own == own_.end() || own->second == theirs ||
+      !MayGainRights(own->second, WithChannels(theirs)))
+    return false;
+  report_->Miss(
+      "the user " + name,
+      fmt::format(
+          "its rights in Kiwi would widen from '{}' to '{}'; see --widen-users and --skip-users",
+          DescribeRights(own->second), DescribeRights(theirs)));
+  return true;
+}
+
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   if (handled_.contains(name) && handled_[name] == rules) return {};
   const bool keeps_access = KeepsAccess(name, rules);
@@ -213,13 +279,16 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   // List the users now, because an import can run for days while the operator changes them.
   KIWI_ASSIGN_OR_RETURN(Users in_kiwi, ListKiwi());
   const bool is_written = written_.contains(name) && written_[name] == in_kiwi[name];
-  if (!is_written && !in_kiwi[name].empty() && KeepsOwn(name, in_kiwi[name], rules)) return {};
+  if (!is_written && !in_kiwi[name].empty()) {
+    own_[name] = in_kiwi[name];
+    if (KeepsOwn(name, in_kiwi[name], rules)) return {};
+  }
+  if (RefusesToWiden(name, rules)) return {};
   if (name != kDefaultUser && NeedsNoPassword(rules) && !NeedsNoPassword(in_kiwi[kDefaultUser])) {
     report_->Warn("the user " + name + " needs no password, as in the source");
   }
-  Rules all = rules;
-  if (options_.channels_are_open) all.emplace_back("allchannels");
-  KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(all), report_));
+  KIWI_ASSIGN_OR_RETURN(Command command,
+                        WithoutUnknownCommands(kiwi_, WithChannels(rules), report_));
   command.insert(command.begin(), {"ACL", "SETUSER", name, "reset"});
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
   if (reply.error) {

@@ -20,6 +20,8 @@ class UserCopier {
   struct Options {
     std::string default_password;    // The password of the source's default user, if known.
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
+    bool may_widen = false;          // Users may gain rights.
+    bool source_is_kiwi = false;
   };
 
   UserCopier(Queryable* source, ShardedPipeline* kiwi, Options options, ImportReport* report)
@@ -51,6 +53,11 @@ class UserCopier {
   Keep WhyKeepOwn(const std::string& name, const Rules& own, const Rules& theirs) const;
   // Returns true, and says so, if it must stay.
   bool KeepsOwn(const std::string& name, const Rules& own, const Rules& theirs);
+  // Returns the rules with the source's default for channels in place of Kiwi's.
+  Rules WithChannels(Rules rules) const;
+  // Returns true, and reports the user, if `theirs` would allow more than own_ or than in the
+  // source, and the options forbid that.
+  bool RefusesToWiden(const std::string& name, const Rules& theirs);
   Status CopyUser(const std::string& name, const Rules& rules);
 
   Queryable* const source_;
@@ -61,6 +68,7 @@ class UserCopier {
   std::string login_;  // The import's own user in Kiwi.
   Users wanted_;       // The source's users.
   Users handled_;      // The versions of the source's users that were copied or reported.
+  Users own_;          // The last versions of Kiwi's users that this import has not written.
   Users written_;      // The users that this import has written, as Kiwi lists them.
 };
 

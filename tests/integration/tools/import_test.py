@@ -566,6 +566,43 @@ def test_the_plan_names_a_user_that_is_replaced(node, start_reference):
     assert "user shop" in line and line.endswith("+@all") and "#" not in line
 
 
+def test_users_gain_rights_only_with_a_flag(node, start_node):
+    own = "on >secret %R~a:* &news +@read -keys +select|0 db=0,1"
+    wider = ["+keys", "+select|1", "~b:*", "~a:*", "allkeys", "&other", "allchannels", "db=2", "alldbs", "(+ping)"]
+    narrower = ["off", "-get", "resetkeys %R~a:b*", "resetchannels", "db=1", "-@all +get", "(%R~a:1 +get db=0)"]
+    source = start_node()
+    for i, change in enumerate([*wider, *narrower]):
+        assert node.command("ACL", "SETUSER", i, *own.split()) == "OK"
+        assert source.command("ACL", "SETUSER", i, *own.split(), *change.split()) == "OK"
+    node.command("ACL", "SETUSER", "retired", "off", ">secret")
+    source.command("ACL", "SETUSER", "retired", "on", ">secret")
+    refused = [*range(len(wider)), "retired"]
+    before = [node.command("ACL", "GETUSER", name) for name in refused]
+    for flags in ([], ["--keep-going"]):
+        said = refusal(ctl("import", *flags, url(source), node=node))
+        assert missing(said) == [f"the user {name}" for name in refused] and ("unchanged" in said) != bool(flags)
+        assert [node.command("ACL", "GETUSER", name) for name in refused] == before
+    succeeded(ctl("import", "--widen-users", url(source), node=node))
+    assert node.command("ACL", "LIST") == source.command("ACL", "LIST")
+
+
+def test_rules_that_miss_the_commands_of_kiwi_are_refused(node, reference):
+    for name, denied in (("listed", "-acl"), ("safe", "-@admin")):
+        reference.command("ACL", "SETUSER", name, "+@all", denied)
+    assert missing(refusal(ctl("import", "--dry-run", url(reference), node=node))) == ["the user listed"]
+
+
+def test_a_grant_during_the_import_does_not_widen_a_user_of_kiwi(node, start_node, tmp_path):
+    source = start_node()
+    for server in (node, source):
+        server.command("ACL", "SETUSER", "shop", "on", ">secret", "~*", "+get")
+    with RunningImport(tmp_path, node, "--follow", url(source)) as running:
+        running.await_line("press Ctrl-C")
+        source.command("ACL", "SETUSER", "shop", "+set")
+        assert running.finish() == 1 and missing(running.said()) == ["the user shop"]
+    assert b"+set" not in b"".join(node.command("ACL", "LIST"))
+
+
 def test_a_password_that_kiwi_gets_during_the_import_stays(node, start_reference, tmp_path):
     source = start_reference(NO_DELAY)
     source.command("ACL", "SETUSER", "default", "-flushall")
