@@ -1,208 +1,206 @@
 #include "backup/adoption.h"
 
 #include <spdlog/fmt/fmt.h>
-#include <sys/stat.h>
+#include <spdlog/fmt/ranges.h>
 
 #include <algorithm>
-#include <set>
 #include <string_view>
 #include <utility>
 #include <vector>
 
-#include "backup/backup.h"
-#include "backup/rdb_saver.h"
-#include "backup/redis_files.h"
+#include "backup/target.h"
 #include "base/log.h"
-#include "base/numbers.h"
-#include "base/split_args.h"
-#include "base/text.h"
-#include "commands/core/handler_call.h"
-#include "commands/core/renames.h"
-#include "commands/keys/dump.h"
-#include "config/file.h"
+#include "commands/acl/users.h"
+#include "commands/core/expiry_args.h"
+#include "commands/shared_state.h"
+#include "datadir/data_dir.h"
 #include "datadir/identity.h"
-#include "keyspace/import_mode.h"
-#include "keyspace/rdb/values/decoder.h"
+#include "keyspace/feature_level.h"
+#include "keyspace/records.h"
+#include "keyspace/state_kinds.h"
+#include "keyspace/watch.h"
+#include "raft/node/entry_codec.h"
+#include "request/engine.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {
 namespace {
 
-std::string AdoptionMarkPath(const std::string& path) { return path + ".adopted"; }
+// --- Whether a node has held data ---
 
-// Tells the files from later ones of the same names.
-std::string AdoptionMark(const std::string& path) {
-  std::string mark;
-  const Result<std::vector<std::string>> files = ListSourceFiles(path);
-  for (const std::string& name : files.ok() ? *files : std::vector{path}) {
-    struct stat file{};
-    (void)::stat(name.c_str(), &file);
-    mark += fmt::format("size={} modified={}.{:09}\n", file.st_size, file.st_mtim.tv_sec,
-                        file.st_mtim.tv_nsec);
-  }
-  return mark;
+// Returns true if no start has created any data, and no restore waits for its turn.
+bool IsBlankDirectory(const datadir::DataDirOptions& options) {
+  const datadir::StagedFile staged(options.dir, options.keys);
+  if (storage::Exists(staged.path()) || storage::Exists(staged.workplace())) return false;
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
+  return !(stored.ok() && stored->pending) && datadir::IsUninitialized(datadir::PlaceOf(options));
 }
 
-Status CannotAdopt(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
-
-// Executes the entries and commands of a series of files on an image.
-class AdoptionLoader {
- public:
-  explicit AdoptionLoader(Image* image) : image_(*image), keyspace_(image->keyspace()) {}
-
-  Status Load(const Adoption& adoption) {
-    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> files, ListSourceFiles(adoption.path));
-    // Nothing may expire during a replay, because a later command may extend its life.
-    keyspace::ImportRecord{.id = 1, .state = keyspace::ImportRecord::State::kRunning}.Write(
-        keyspace_.records());
-    for (const std::string& file : files) {
-      KIWI_RETURN_IF_ERROR(
-          LoadFile(file, adoption.allows_torn_tail && &file == &files.back()).WithContext(file));
+// Returns true if the entry holds only what a node logs by itself, or takes from its configuration.
+bool IsHousekeeping(const raft::Entry& entry) {
+  std::string_view records = entry.bytes();
+  if (entry.type != raft::EntryType::kNormal || records.empty()) return true;
+  raft::Envelope envelope;
+  if (!raft::ReadEnvelope(&records, &envelope).ok()) return false;
+  raft::RecordReader reader;
+  while (reader.Next(&records)) {
+    if (reader.kind() != raft::RecordKind::kCommand) return false;
+    const std::string_view name = reader.command().args.front();
+    if (name != commands::kExpireCommand && name != acl::kFileUsersCommand &&
+        !name.starts_with(commands::kConfigCommand) && !name.starts_with("_check")) {
+      return false;
     }
-    keyspace::ImportRecord{.id = 1, .state = keyspace::ImportRecord::State::kEnded}.Write(
-        keyspace_.records());
-    return {};
   }
+  return reader.status().ok();
+}
 
- private:
-  Status LoadFile(const std::string& file, bool allows_torn_tail) {
-    db_ = 0;
-    KIWI_ASSIGN_OR_RETURN(
-        const bool whole,
-        ReadSourceFile(file, {.on_entry = [this](const auto& entry) { return AddEntry(entry); },
-                              .on_command = [this](auto call) { return Add(std::move(call)); }}));
-    if (whole && !transaction_) return {};
-    if (!allows_torn_tail)
-      return CannotAdopt("its last command or transaction is incomplete; see aof-load-truncated");
-    KIWI_LOG(kWarn, "dropped the incomplete last command or transaction of an AOF file=\"{}\"",
-             file);
-    return {};
+// Returns true for a cluster of one node that began empty, and whose checkpoint and log prove that
+// no client has stored anything. The engine must not have started.
+bool HasNeverHeldData(request::Engine& engine) {
+  datadir::DataDir& disk = engine.disk();
+  const datadir::Identity own = disk.identity();
+  if (!disk.log_on_disk() || disk.loss_marked() || own.fenced_by != 0 || !own.token ||
+      own.token->donor != raft::kNoNode || disk.remembered_membership().members.size() != 1 ||
+      own.token->membership.FeatureLevel() < keyspace::kLevelOfVersion12) {
+    return false;
   }
-
-  Status CheckDatabase(uint64_t db) const {
-    if (commands::HasDatabase(keyspace_, db)) return {};
-    return CannotAdopt(fmt::format("it uses database {}; raise the option databases", db));
+  keyspace::Keyspace& data = engine.keyspace();
+  for (int db = 0; db < data.databases(); ++db) {
+    if (keyspace::Db(data, db, {}).size() != 0) return false;
   }
-
-  Status AddEntry(const rdb::FileEntry& entry) {
-    using Kind = rdb::FileEntry::Kind;
-    if (!entry.unsupported.empty()) return CannotAdopt("it holds " + entry.unsupported);
-    if (!entry.dropped.empty() && warned_.insert(entry.dropped).second)
-      KIWI_LOG(kWarn, "{}", entry.dropped);
-    if (entry.kind == Kind::kModuleData) return {};
-    if (entry.kind == Kind::kLibrary) return Execute({"FUNCTION", "LOAD", entry.value});
-    KIWI_RETURN_IF_ERROR(CheckDatabase(entry.db));
-    const std::optional<std::string> converted = ConvertDocument(entry.value);
-    rdb::DecodedValue value;
-    if (!rdb::DecodeValue(converted ? *converted : entry.value, &value))
-      return CannotAdopt("the value of the key " + QuoteArg(entry.key) + " is malformed");
-    // The replicated clock of a new image is Unix time.
-    const int64_t at_ms =
-        entry.expires_at_ms == 0 ? keyspace::kNoExpiry : std::max<int64_t>(entry.expires_at_ms, 1);
-    keyspace::Db db = image_.db(static_cast<int>(entry.db));
-    commands::RestoreValue(db, entry.key, value, at_ms,
-                           {.idle_s = entry.idle_s, .frequency = entry.frequency});
-    return {};
+  if (keyspace::AnyKeyWasWritten(data) || !data.scripts().Capture().libraries.empty() ||
+      !commands::HoldsOnlyConfiguration(data.records())) {
+    return false;
   }
-
-  Status Add(RedisCommand command) {
-    if (!TranslateCommand(&command)) return {};
-    if (EqualsLower(command[0], "multi") && !transaction_) {
-      transaction_.emplace();
-    } else if (!transaction_) {
-      return Execute(command);
-    } else if (EqualsLower(command[0], "exec")) {
-      const std::vector<RedisCommand> queued = std::move(*transaction_);
-      transaction_.reset();
-      for (const RedisCommand& call : queued) KIWI_RETURN_IF_ERROR(Execute(call));
-    } else {
-      transaction_->push_back(std::move(command));
-    }
-    return {};
+  for (raft::LogIndex index = disk.loaded_index() + 1; index <= disk.log().LastIndex(); ++index) {
+    const Result<std::vector<raft::Entry>> read = disk.log().Entries(index, index + 1, 0);
+    if (!read.ok() || !IsHousekeeping(read->front())) return false;
   }
+  return true;
+}
 
-  Status Execute(const RedisCommand& words) {
-    if (EqualsLower(words[0], "select") && words.size() == 2 && ParseUint64(words[1], &db_))
-      return CheckDatabase(db_);
-    std::vector<std::string_view> args(words.begin(), words.end());
-    // An AOF has the names that clients have used, and the original names of derived commands.
-    const commands::Command* command = commands::Renames::Local().Translate(args);
-    if (command == nullptr) command = commands::CommandTable::Get().Find(args);
-    // PFCOUNT is logged when it refreshes its cached result.
-    if (command != nullptr && command->Is(commands::kReadOnly)) return {};
-    if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
-        command->Is(commands::kInternal | commands::kScript) ||
-        !commands::CommandTable::ArityOk(*command, args.size())) {
-      return CannotAdopt("Kiwi cannot replay its command " + QuoteArg(words[0]));
-    }
-    std::string text;
-    resp::ReplyWriter reply(&text, 2);
-    const keyspace::Db db = image_.db(static_cast<int>(db_));
-    commands::CallHandler(keyspace_, *command,
-                          {.args = args, .db = db.index(), .access = db.access()}, reply);
-    if (!text.starts_with('-')) return {};
-    return CannotAdopt(fmt::format("its command {} fails: {}", QuoteArg(words[0]),
-                                   text.substr(1, text.size() - 3)));
+// Redis would ignore these files too, but its options may not have been carried over.
+void WarnOfOtherNames(const std::string& dir) {
+  for (const std::string& name : storage::NamesIn(dir)) {
+    if (!name.ends_with(".rdb") && !name.ends_with(".aof")) continue;
+    KIWI_LOG(kWarn,
+             "starting empty beside a file that neither dbfilename nor appendfilename names; load "
+             "it with `kiwi-ctl import FILE` file=\"{}/{}\"",
+             dir, name);
   }
+}
 
-  Image& image_;
-  keyspace::Keyspace& keyspace_;
-  uint64_t db_ = 0;
-  std::optional<std::vector<RedisCommand>> transaction_;  // Set between MULTI and EXEC.
-  std::set<std::string> warned_;
-};
+std::string DescribeAgeOfDump(const std::string& path, int64_t now_s) {
+  const int64_t saved_s = TimeOfRdbFile(path);
+  const int64_t minutes = std::max<int64_t>(now_s - saved_s, 0) / 60;
+  return fmt::format(
+      "Kiwi saved it with the data of {}, which were {} hours and {} minutes old, and it lacks all "
+      "later writes and any {}",
+      FormatUtc(saved_s * 1000), minutes / 60, minutes % 60,
+      keyspace::StateKindsExcept({keyspace::StateKind::kKeys, keyspace::StateKind::kFunctions}));
+}
 
 }  // namespace
 
-std::optional<Adoption> FindAdoption(const config::Config& config,
-                                     const datadir::DataDirOptions& options) {
-  if (options.cache_mode() || config.GetNumber("raft.port") != 0) return std::nullopt;
-  std::vector<std::string> names = {config.GetText("dbfilename")};
-  if (config.GetText("appendonly") == "yes") {
-    const std::string aof = config.GetText("appendfilename");
-    names.insert(names.begin(), {config.GetText("appenddirname") + "/" + aof + ".manifest", aof});
+// --- Adoption ---
+
+Adoption::Adoption(const config::Config* config, IndexReplay replay_index, Clock* clock)
+    : config_(*config),
+      load_options_{.allows_torn_tail = config->GetText("aof-load-truncated") == "yes",
+                    .replay_index = std::move(replay_index)},
+      clock_(clock) {}
+
+std::optional<SourceFile> Adoption::Choose(const FileLedger& ledger) const {
+  for (const SourceFile& source : ledger.Sources()) {
+    if (source.is_aof && config_.GetText("appendonly") != "yes") continue;
+    const FileAction action = ActionFor(ledger.OriginOf(source.path), /*unused_node=*/true);
+    if (action == FileAction::kNone || action == FileAction::kReport) break;
+    return source;
   }
-  std::vector<std::string> paths;
-  for (const std::string& name : names) {
-    paths.push_back(options.dir + "/" + name);
-    // The default dir of Redis is the working directory.
-    if (!config.Configured("dir")) paths.push_back(name);
-  }
-  const auto path = std::ranges::find_if(paths, [](const auto& p) { return storage::Exists(p); });
-  if (path == paths.end() || ClusterOfRdbFile(*path)) return std::nullopt;
-  const Result<std::string> mark = config::ReadConfigFile(AdoptionMarkPath(*path));
-  if (mark.ok() && *mark == AdoptionMark(*path)) return std::nullopt;
-  if (!datadir::IsUninitialized(datadir::PlaceOf(options))) {
-    if (mark.ok()) {
-      KIWI_LOG(kWarn,
-               "Redis or Valkey has changed its data since Kiwi adopted them, and Kiwi lacks these "
-               "changes; `kiwi-ctl import --flush FILE` replaces Kiwi's data file=\"{}\"",
-               storage::AbsolutePath(*path));
-    }
-    return std::nullopt;
-  }
-  return Adoption{.path = storage::AbsolutePath(*path),
-                  .allows_torn_tail = config.GetText("aof-load-truncated") == "yes"};
+  return std::nullopt;
 }
 
-Status StageAdoption(const Adoption& adoption, const datadir::DataDirOptions& options,
-                     Clock* clock) {
-  const auto write = [&](const std::string& path) {
-    KIWI_LOG(kInfo, "adopting the data of Redis or Valkey file=\"{}\"", adoption.path);
-    Image image = Image::Empty(options.keyspace, clock);
-    KIWI_RETURN_IF_ERROR(AdoptionLoader(&image).Load(adoption));
-    image.MakeClone();
-    return image.Save(path, options.keys);
-  };
-  if (const Status staged = Stage(options, write); !staged.ok()) {
-    return staged.WithContext(
-        "cannot adopt the data of Redis or Valkey (to start empty, move the file away; kiwi-ctl "
-        "import --keep-going loads what it can)");
+Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
+    const datadir::DataDirOptions& options) {
+  const bool single = !options.cache_mode() && options.self.raft_port == 0;
+  if (!options.cache_mode() && IsBlankDirectory(options)) {
+    const FileLedger blank(config_, options.dir, /*cluster_id=*/0);
+    if (storage::Exists(blank.notes_path()))
+      KIWI_RETURN_IF_ERROR(storage::RemoveAll(blank.notes_path()));
+    if (const std::optional<SourceFile> source = Choose(blank); source && single)
+      return Adopt(*source, blank.OriginOf(source->path), options);
+    if (blank.Sources().empty()) WarnOfOtherNames(options.dir);
   }
-  // From here on, any start bootstraps from the staged file.
-  const Status marked =
-      storage::ReplaceFile(AdoptionMarkPath(adoption.path), AdoptionMark(adoption.path));
-  if (!marked.ok())
+
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<request::Engine> engine,
+                        request::Engine::Open(options, clock_));
+  const raft::Membership members = engine->disk().remembered_membership();
+  FileLedger ledger(config_, options.dir, members.cluster_id);
+  if (engine->disk().log_on_disk() && members.FeatureLevel() < keyspace::kLevelOfVersion12)
+    (void)ledger.RecordFilesOfVersion11();  // After a failure, they are reported as foreign.
+  if (const std::optional<SourceFile> source = Choose(ledger);
+      source && single && HasNeverHeldData(*engine)) {
+    engine.reset();
+    return Adopt(*source, ledger.OriginOf(source->path), options);
+  }
+  for (const std::string& path : ledger.IgnoredFiles()) {
+    KIWI_LOG(kWarn,
+             "starting without the data in this file; `kiwi-ctl import --flush FILE` replaces the "
+             "cluster's keys with them file=\"{}\"",
+             path);
+  }
+  return engine;
+}
+
+Result<std::unique_ptr<request::Engine>> Adoption::Adopt(const SourceFile& source,
+                                                         FileOrigin origin,
+                                                         datadir::DataDirOptions options) {
+  if (!options.keys->allows_plain()) {
+    return Status(
+        StatusCode::kConfig,
+        "cannot adopt " + source.path +
+            ", because it is not encrypted, so anybody with access to the disk could have "
+            "forged it; to consent, run `kiwi-ctl key add KEYFILE none --decrypt-only`, or "
+            "move the file away to start empty");
+  }
+  KIWI_LOG(kInfo, "adopting a file file=\"{}\"", source.path);
+  path_ = source.path;
+  mark_ = AdoptionMark(path_);
+  std::vector<std::string> notes;
+  options.adopt = [&](keyspace::Keyspace* data, const keyspace::AccessContext& access) -> Status {
+    const Result<std::vector<std::string>> lost =
+        LoadSourceFile(source, load_options_, data, access);
+    KIWI_RETURN_IF_ERROR(lost.status().WithContext(
+        "cannot adopt a file (to start empty, move it away; kiwi-ctl import --keep-going loads "
+        "what it can)"));
+    notes = *lost;
+    KIWI_LOG(kInfo, "the adopted file is loaded, writing the first checkpoint");
+    return {};
+  };
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<request::Engine> engine,
+                        request::Engine::Open(options, clock_));
+
+  FileLedger ledger(config_, options.dir, engine->disk().remembered_membership().cluster_id);
+  KIWI_RETURN_IF_ERROR(ledger.RecordAdoption(path_));
+  if (ActionFor(origin, /*unused_node=*/true) == FileAction::kAdoptAndReportAge)
+    notes.push_back(DescribeAgeOfDump(path_, clock_->WallMs() / 1000));
+  if (notes.empty()) return engine;
+  const std::string text =
+      fmt::format("this node has adopted {}; {}", path_, fmt::join(notes, "; "));
+  KIWI_LOG(kWarn, "{}", text);
+  KIWI_RETURN_IF_ERROR(storage::ReplaceFile(ledger.notes_path(), text + "\n"));
+  return engine;
+}
+
+Status Adoption::Confirm(datadir::DataDir& disk) const {
+  if (path_.empty()) return {};
+  if (AdoptionMark(path_) != mark_) {
+    return {StatusCode::kAborted, path_ +
+                                      " has changed during its adoption; stop the server that "
+                                      "writes it, and start Kiwi again"};
+  }
+  KIWI_RETURN_IF_ERROR(disk.ConfirmAdoption());
+  if (const Status marked = storage::ReplaceFile(path_ + kAdoptionMarkSuffix, mark_); !marked.ok())
     KIWI_LOG(kWarn, "cannot mark the file as adopted error=\"{}\"", marked.message());
   return {};
 }

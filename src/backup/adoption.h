@@ -1,32 +1,51 @@
-// Lets the first start of a single node adopt the data that Redis or Valkey has left in its folder
-// (docs/decisions/108-adoption.md). The originals are only read.
+// Lets an unused node adopt the RDB file or AOF in its folder, as the table in file_ledger.h
+// decides (docs/decisions/117-files-at-a-start.md). The originals are only read.
 #pragma once
 
+#include <memory>
 #include <optional>
 #include <string>
 
+#include "backup/file_ledger.h"
+#include "backup/file_loader.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "config/config.h"
 #include "datadir/options.h"
 
+namespace kiwi::datadir {
+class DataDir;
+}
+namespace kiwi::request {
+class Engine;
+}
+
 namespace kiwi::backup {
 
-struct Adoption {
-  std::string path;  // An RDB file, an AOF, or the manifest of an AOF.
-  bool allows_torn_tail = false;
+// Belongs to the thread that starts the server. All methods block.
+class Adoption {
+ public:
+  // The pointers must outlive this object.
+  Adoption(const config::Config* config, IndexReplay replay_index, Clock* clock);
+
+  // Works like request::Engine::Open, but adopts a file if there is one to adopt. Fails unless all
+  // its keys can be loaded. Call datadir::DiscardUnconfirmedAdoption first.
+  Result<std::unique_ptr<request::Engine>> OpenEngine(const datadir::DataDirOptions& options);
+  // Makes the adoption final, if there was one. Call this just before the first client is served.
+  // Fails if the files have changed since OpenEngine began to read them.
+  Status Confirm(datadir::DataDir& disk) const;
+
+ private:
+  // Returns the file that Redis would load, if an unused node adopts it.
+  std::optional<SourceFile> Choose(const FileLedger& ledger) const;
+  Result<std::unique_ptr<request::Engine>> Adopt(const SourceFile& source, FileOrigin origin,
+                                                 datadir::DataDirOptions options);
+
+  const config::Config& config_;
+  const FileLoadOptions load_options_;
+  Clock* const clock_;
+  std::string path_;  // Empty unless a file has been adopted.
+  std::string mark_;  // AdoptionMark(path_) before the loading.
 };
-
-// Returns what Redis would load with this configuration, unless Kiwi has written or adopted it.
-// Only the first start of a node with a disk and without raft.port adopts anything. A later one
-// logs a warning if Redis has changed the adopted files since.
-std::optional<Adoption> FindAdoption(const config::Config& config,
-                                     const datadir::DataDirOptions& options);
-
-// Loads the files into memory, and stages the result as StageClone does. Fails, and leaves the
-// directory uninitialized, unless they can be loaded whole. May be repeated after a crash. Leaves a
-// mark beside the original, so that it is not adopted again if the node's own files are removed.
-Status StageAdoption(const Adoption& adoption, const datadir::DataDirOptions& options,
-                     Clock* clock);
 
 }  // namespace kiwi::backup

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "backup/cluster_archive.h"
+#include "base/function_ref.h"
 #include "base/log.h"
 #include "datadir/identity.h"
 #include "request/engine.h"
@@ -41,8 +42,6 @@ Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& s
   return {};
 }
 
-}  // namespace
-
 Status Stage(const datadir::DataDirOptions& options,
              FunctionRef<Status(const std::string& path)> write) {
   KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
@@ -66,6 +65,8 @@ Status Stage(const datadir::DataDirOptions& options,
   if (!written.ok()) (void)staged.Remove();
   return written;
 }
+
+}  // namespace
 
 Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock) {
@@ -153,6 +154,15 @@ void BackupFetches::DropIdle() {
     it = fetches_.erase(it);
   }
 }
+
+Backups::Backups(request::Engine* open_engine, const config::Config* config, Clock* clock)
+    : engine(*open_engine),
+      fetches(&engine, clock),
+      archive(&engine, clock),
+      files(*config, engine.disk().path(), engine.disk().remembered_membership().cluster_id),
+      saver(&engine, &files, clock),
+      key_rotation(&engine),
+      key_watch(&engine) {}
 
 void Backups::AddStats(metrics::Report& out) {
   saver.AddStats(out);

@@ -8,11 +8,11 @@
 #include <string>
 
 #include "backup/archive_service.h"
+#include "backup/file_ledger.h"
 #include "backup/key_rotation.h"
 #include "backup/rdb_saver.h"
 #include "backup/restore.h"
 #include "base/clock.h"
-#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "commands/acl/users.h"
@@ -28,13 +28,10 @@ class Engine;
 
 namespace kiwi::backup {
 
-// Lets `write` create the datadir::StagedFile of an empty data directory at `path`. At its next
-// start, the server bootstraps a new cluster from that file. Returns kInvalidArgument if the
-// directory has data. After any error the directory is still uninitialized.
-Status Stage(const datadir::DataDirOptions& options,
-             FunctionRef<Status(const std::string& path)> write);
-// Stages a backup or an archive. If `users` is not null, it takes precedence over the restored ACL
-// users.
+// Creates the datadir::StagedFile of an empty data directory from a backup or an archive. At its
+// next start, the server bootstraps a new cluster from that file. If `users` is not null, it takes
+// precedence over the restored ACL users. Returns kInvalidArgument if the directory has data. After
+// any error the directory is still uninitialized.
 Status StageClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, Clock* clock);
 
@@ -86,19 +83,14 @@ class BackupFetches {
 // starts.
 struct Backups {
   // The pointers must outlive the struct.
-  Backups(request::Engine* open_engine, Clock* clock)
-      : engine(*open_engine),
-        fetches(&engine, clock),
-        archive(&engine, clock),
-        saver(&engine, clock),
-        key_rotation(&engine),
-        key_watch(&engine) {}
+  Backups(request::Engine* open_engine, const config::Config* config, Clock* clock);
 
   void AddStats(metrics::Report& out);
 
   request::Engine& engine;
   BackupFetches fetches;
   ArchiveService archive;
+  FileLedger files;
   RdbSaver saver;
   KeyRotation key_rotation;
   KeyWatch key_watch;

@@ -8,14 +8,13 @@
 #include <array>
 #include <chrono>
 #include <csignal>
-#include <fstream>
 #include <utility>
 
+#include "backup/file_ledger.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "clients/replicas/data_file.h"
 #include "config/table.h"
-#include "keyspace/rdb/values/file_writer.h"
 #include "request/engine.h"
 #include "storage/crypt/cipher.h"
 #include "storage/fs/filesystem.h"
@@ -51,8 +50,8 @@ config::Rows SaveRows(SaveOptions& o) {
   constexpr std::string_view kAtSignal = "default|save|nosave|now|force|failover";
   return {
       Text("storage.dbfilename", &o.file_name, kFromField, kRedis,
-           "Name of the RDB file that SAVE and BGSAVE write in dir. It must end in .rdb. The "
-           "first start of a single node adopts such a file of Redis or Valkey."),
+           "Name of the RDB file that SAVE and BGSAVE write in dir. It must end in .rdb. A "
+           "single node that has never held data adopts this file when it starts."),
       Row(OptionType::kSavePoints, "storage.save", &o.points, "", kRedis | kMutable,
           "Pairs of seconds and changes. BGSAVE runs by itself once both numbers of a pair have "
           "been reached since the last save. Writes are durable without this option."),
@@ -107,14 +106,6 @@ std::vector<config::Conflict> FindPersistenceConflicts(std::span<const config::V
   return conflicts;
 }
 
-std::optional<uint64_t> ClusterOfRdbFile(const std::string& path) {
-  if (!storage::IsRegularFile(path)) return std::nullopt;
-  std::array<char, 128> start{};
-  std::ifstream file(path, std::ios::binary);
-  file.read(start.data(), start.size());
-  return rdb::ReadClusterId({start.data(), static_cast<size_t>(file.gcount())});
-}
-
 // --- Requests ---
 
 void RdbSaver::SetOptions(const SaveOptions& options) {
@@ -132,8 +123,9 @@ void RdbSaver::ReadSaveTime() {
 std::string RdbSaver::FilePath() const { return engine_.disk().path() + "/" + options_.file_name; }
 
 // A save may wait for a checkpoint, so its thread is joined only once the Raft node is closed.
-RdbSaver::RdbSaver(request::Engine* engine, Clock* clock)
+RdbSaver::RdbSaver(request::Engine* engine, FileLedger* ledger, Clock* clock)
     : engine_(*engine),
+      ledger_(*ledger),
       clock_(*clock),
       thread_("kiwi-save", &engine->node().runtime(), runtime::Phase::kAfterClose) {
   engine->node().runtime().OnStop(runtime::Phase::kBeforeDrain, [this] {
@@ -250,7 +242,7 @@ uint64_t RdbSaver::UnsavedChanges() const {
 
 bool RdbSaver::SavePointIsDue() const {
   const int64_t now_ns = clock_.MonotonicNs();
-  if (now_ns < retry_ns_) return false;
+  if (now_ns < retry_ns_ || engine_.disk().adopting()) return false;
   for (size_t i = 0; i + 1 < options_.points.size(); i += 2) {
     int64_t seconds = 0;
     uint64_t changes = 0;
@@ -329,25 +321,12 @@ Result<int64_t> RdbSaver::WriteFile(bool redis_dialect, Version* version) {
   KIWI_RETURN_IF_ERROR(replicas::ConvertToRdb(
       checkpoint, {.redis_dialect = redis_dialect, .cluster_id = cluster_id}, write));
 
-  KIWI_RETURN_IF_ERROR(KeepForeignFile(cluster_id));
   // The next process reads LASTSAVE from the file's time, and must find the same value.
   const int64_t unix_s = clock_.WallMs() / 1000;
   const std::array<timespec, 2> times = {{{.tv_sec = unix_s}, {.tv_sec = unix_s}}};
   (void)utimensat(AT_FDCWD, file.partial_path().c_str(), times.data(), 0);
-  KIWI_RETURN_IF_ERROR(file.Commit());
+  KIWI_RETURN_IF_ERROR(ledger_.CommitSave(&file));
   return unix_s;
-}
-
-// Renames a file that Redis or an earlier cluster has left, because it may be the only copy of data
-// that nobody has imported yet.
-Status RdbSaver::KeepForeignFile(uint64_t cluster_id) const {
-  if (!storage::IsRegularFile(path_) || ClusterOfRdbFile(path_) == cluster_id) return {};
-  std::string kept;
-  for (int n = 1; kept.empty() || storage::Exists(kept); ++n)
-    kept = fmt::format("{}.kept-{}", path_, n);
-  KIWI_RETURN_IF_ERROR(storage::Move(path_, kept));
-  KIWI_LOG(kWarn, "renamed an RDB file that this cluster did not write file=\"{}\"", kept);
-  return {};
 }
 
 // --- Statistics ---

@@ -1,7 +1,7 @@
 // Writes the RDB file of SAVE, BGSAVE and the option `save` (docs/decisions/061).
 //
-// The file is only an export. Durability comes from the log and the checkpoints, and the server
-// never loads the file, because it may be arbitrarily older than the cluster's data.
+// The file is only an export. Durability comes from the log and the checkpoints, and a node that
+// has held data never loads the file, because it may be arbitrarily older than they are.
 #pragma once
 
 #include <atomic>
@@ -29,6 +29,8 @@ class Engine;
 
 namespace kiwi::backup {
 
+class FileLedger;
+
 struct SaveOptions {
   std::string file_name = "dump.rdb";  // In the data directory.
   std::vector<std::string> points;     // Pairs of seconds and changes, in decimal.
@@ -41,10 +43,6 @@ config::Rows SaveRows(SaveOptions& o);
 // Checks the file name, and that Redis's persistence options promise nothing that Kiwi's own
 // options rule out. `values` has an element for each of config::Options().
 std::vector<config::Conflict> FindPersistenceConflicts(std::span<const config::Value> values);
-
-// Returns the id of the Kiwi cluster that has saved this RDB file. Returns nullopt if the file is
-// unreadable or comes from another program.
-std::optional<uint64_t> ClusterOfRdbFile(const std::string& path);
 
 // Runs one save at a time, on its own thread. Thread-safe.
 class RdbSaver {
@@ -59,7 +57,7 @@ class RdbSaver {
   };
 
   // The arguments must outlive this object.
-  RdbSaver(request::Engine* engine, Clock* clock);
+  RdbSaver(request::Engine* engine, FileLedger* ledger, Clock* clock);
 
   // Call this before Start, and after each change. The file name must not change.
   void SetOptions(const SaveOptions& options) KIWI_EXCLUDES(mu_);
@@ -113,9 +111,9 @@ class RdbSaver {
   // Writes the file, and returns its time in Unix seconds. Sets `version` to a version that the
   // file is not older than.
   Result<int64_t> WriteFile(bool redis_dialect, Version* version);
-  Status KeepForeignFile(uint64_t cluster_id) const;
 
   request::Engine& engine_;
+  FileLedger& ledger_;
   Clock& clock_;
   // Start sets these three, and they are constant afterwards.
   std::string path_;

@@ -7,6 +7,7 @@
 #include <fstream>
 #include <map>
 #include <memory>
+#include <string_view>
 #include <utility>
 
 #include "base/split_args.h"
@@ -111,8 +112,33 @@ Status ReadRdbPart(PeekableFile* file, const SourceFileVisitor& visitor) {
   return {};
 }
 
+// Removes `prefix` and the digits after it. Returns false if either is missing.
+bool ConsumeLengthAfter(std::string_view prefix, std::string_view* bytes) {
+  if (!bytes->starts_with(prefix)) return false;
+  const size_t end = std::min(bytes->find_first_not_of("0123456789", prefix.size()), bytes->size());
+  bytes->remove_prefix(end);
+  return end > prefix.size();
+}
+
+// A crash tears only the last command. If another one begins within `tail`, the bytes after the
+// last complete command, then a damaged length has swallowed it.
+Status CheckTornTail(std::string_view tail) {
+  for (size_t at = tail.find("\n*", tail.find('*')); at != std::string_view::npos;
+       at = tail.find("\n*", at + 1)) {
+    std::string_view rest = tail.substr(at);
+    if (!ConsumeLengthAfter("\n*", &rest) || !ConsumeLengthAfter("\r\n$", &rest)) continue;
+    return {StatusCode::kCorruption,
+            "a length is damaged, because further commands follow an incomplete one; repair it, or "
+            "give up these commands with `truncate -s -" +
+                std::to_string(tail.size()) + " FILE`"};
+  }
+  return {};
+}
+
 Result<bool> ReadCommands(PeekableFile* file, const SourceFileVisitor& visitor) {
   CommandReader reader;
+  std::string tail;
+  uint64_t tail_offset = 0;
   while (true) {
     RedisCommand command;
     KIWI_ASSIGN_OR_RETURN(const bool complete, reader.Next(&command));
@@ -121,9 +147,14 @@ Result<bool> ReadCommands(PeekableFile* file, const SourceFileVisitor& visitor) 
       continue;
     }
     KIWI_ASSIGN_OR_RETURN(const std::string bytes, file->Take(kChunkBytes));
-    if (bytes.empty()) return !reader.within_command();
+    tail.erase(0, reader.bytes() - tail_offset);
+    tail_offset = reader.bytes();
+    if (bytes.empty()) break;
+    tail += bytes;
     reader.Feed(bytes);
   }
+  KIWI_RETURN_IF_ERROR(CheckTornTail(tail));
+  return !reader.within_command();
 }
 
 }  // namespace

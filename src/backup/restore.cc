@@ -12,7 +12,6 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/process.h"
-#include "base/random.h"
 #include "commands/keys/dump.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
@@ -263,16 +262,6 @@ Status Image::Verify(const Reader& archive, const Backup& backup, raft::LogIndex
   KIWI_RETURN_IF_ERROR(image.LoadBackup(path, keys, feature_level).WithContext(path));
   const Target end = {.position = raft::RecordPosition{.index = last_index + 1}, .unix_ms = {}};
   return Replayer(archive, end, feature_level, image.keyspace_.get(), &image.host_).Run(skipped);
-}
-
-Image Image::Empty(keyspace::KeyspaceOptions options, Clock* clock) {
-  options.hash_seed = EntropySeed();
-  Image image;
-  image.keyspace_ = std::make_unique<keyspace::Keyspace>(options);
-  image.host_.meta.index = image.host_.meta.term = 1;
-  image.host_.clock.now_ms = image.unix_ms_ = clock->WallMs();
-  image.name_ = std::to_string(options.hash_seed);
-  return image;
 }
 
 Status Image::LoadBackup(const std::string& path, const Keys& keys, uint64_t feature_level,

@@ -42,8 +42,6 @@ class Image {
   // like Load.
   static Status Verify(const Reader& archive, const Backup& backup, raft::LogIndex last_index,
                        const Keys& keys, uint64_t feature_level);
-  // Returns an image without keys, whose replicated clock is the Unix time of `clock`.
-  static Image Empty(keyspace::KeyspaceOptions options, Clock* clock);
 
   keyspace::Keyspace& keyspace() const { return *keyspace_; }
   // Returns the Raft metadata at the restored point. Its membership is that of the source cluster.

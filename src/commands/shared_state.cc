@@ -577,6 +577,21 @@ std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records
   return text != nullptr ? DecodeSettings(*text) : std::nullopt;
 }
 
+bool HoldsOnlyConfiguration(const Records& records) {
+  const Records::Text listed = records.Find(acl::kNamesInFile);
+  const std::string users = (listed != nullptr ? *listed : std::string()) + " ";
+  return std::ranges::all_of(records.Freeze(), [&users](const auto& record) {
+    const std::string& name = record.first;
+    if (name.starts_with(acl::kUserRecords)) {
+      const std::string user = name.substr(acl::kUserRecords.size());
+      // A configuration that lacks the default user implies an open one.
+      return users.find(" " + user + " ") != std::string::npos ||
+             (user == acl::kDefaultUser && *record.second == acl::EncodeUser(acl::OpenUser()));
+    }
+    return name == kConfiguredSettingsRecord || name == acl::kNamesInFile;
+  });
+}
+
 bool IsSharedChange(const std::vector<std::string>& args) {
   static constexpr std::string_view kChanges[] = {acl::kSetUserCommand,
                                                   acl::kDeleteUsersCommand,

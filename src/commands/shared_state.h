@@ -72,6 +72,9 @@ inline constexpr size_t kIndexesMax = 1000;
 inline constexpr std::string_view kIndexDeniedError =
     "NOPERM No permissions to access all keys of the index";
 
+// Returns true if there are no records but those of the configured settings and ACL users.
+bool HoldsOnlyConfiguration(const keyspace::Records& records);
+
 // `_events (ADD | DEL) rule` takes an encoded keyspace::EventRule, and replies like EVENTS.
 inline constexpr std::string_view kEventsCommand = "_events";
 // `_events-trim stream id` trims a rule's stream as MAXLEN allows, and at least up to `id`.

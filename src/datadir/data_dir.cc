@@ -19,6 +19,7 @@
 #include "datadir/scrubber.h"
 #include "datadir/small_file.h"
 #include "keyspace/checkpoint_file.h"
+#include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
 #include "raft/identity/admission.h"
 #include "raft/log/open_log.h"
@@ -37,7 +38,26 @@ bool KeepsLog(const Identity& identity, bool persistent) {
   return persistent && identity.keeps_log();
 }
 
+// Adopted data act like a staged clone with this name, whose history is one log entry.
+constexpr std::string_view kAdoptedName = "clone-adopted";
+static_assert(kAdoptedName.starts_with(identity::kClonePrefix));
+constexpr raft::LogIndex kAdoptedIndex = 1;
+
 }  // namespace
+
+Status DiscardUnconfirmedAdoption(const DataDirOptions& options) {
+  const auto unconfirmed = [&options] {
+    const Result<Identity> stored = ReadIdentity(options.dir);
+    return stored.ok() && stored->pending && stored->token.value().staged == kAdoptedName;
+  };
+  if (!unconfirmed()) return {};
+  KIWI_ASSIGN_OR_RETURN(const auto lock, LockDataDir(options.dir));
+  if (!unconfirmed()) return {};
+  KIWI_LOG(kInfo, "discarding an adoption whose start has not served any client");
+  KIWI_ASSIGN_OR_RETURN(const Identity pending, ReadIdentity(options.dir));
+  KIWI_RETURN_IF_ERROR(ClearForToken(PlaceOf(options), pending));
+  return RemoveMirrored(options.dir + "/" + kIdentityFileName);
+}
 
 raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands,
                                uint64_t feature_level) {
@@ -69,14 +89,14 @@ Result<std::unique_ptr<DataDir>> DataDir::Open(DataDirOptions options, Clock* cl
     KIWI_ASSIGN_OR_RETURN(lock, LockDataDir(options.dir));
   }
   std::unique_ptr<DataDir> disk(new DataDir(options, clock));
-  Status opened = disk->ChooseIdentity(options);
+  Status opened = options.adopt ? disk->BeginAdoption(options) : disk->ChooseIdentity(options);
   if (opened.ok()) {
     const bool uninitialized = !disk->identity_.pending && IsUninitialized(PlaceOf(options));
     opened = uninitialized ? disk->OpenEmpty(&options, nullptr) : disk->OpenData(options);
   }
   if (!opened.ok()) {
     const std::optional<Damage> damage = disk->FindDamage(options, opened);
-    if (!damage) return opened;
+    if (!damage || options.adopt) return opened;
     const Identity identity = disk->identity_;
     disk.reset(new DataDir(options, clock));  // Destroying the old DataDir closes all its files.
     // Crash() makes the test file system forget its open files.
@@ -136,17 +156,44 @@ Status DataDir::ChooseIdentity(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
   staged_name_ = *staged;
   // A node without a raft port bootstraps a single-node cluster automatically.
-  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.clone_waits)) {
-    identity::NodeView self{.self = options.self, .staged = staged_name_};
-    self.self.id = options.node.core.id;
-    self.self.disk_id = identity_.disk;
-    const identity::Surveyed alone[] = {{.view = self}};
-    KIWI_ASSIGN_OR_RETURN(const identity::JoinToken record,
-                          identity::PlanBootstrap(alone, 0, 1, entropy));
-    identity_ = IdentityFor(self, configured_id_, record);
-  }
+  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.clone_waits))
+    KIWI_RETURN_IF_ERROR(BootstrapAlone(options));
   if (!persistent_ || (stored.ok() && identity_ == *stored)) return {};
   return WriteIdentity(dir_, identity_, keys_);
+}
+
+Status DataDir::BootstrapAlone(const DataDirOptions& options) {
+  identity::NodeView self{.self = options.self, .staged = staged_name_};
+  self.self.id = options.node.core.id;
+  self.self.disk_id = identity_.disk;
+  const identity::Surveyed alone[] = {{.view = self}};
+  KIWI_ASSIGN_OR_RETURN(const identity::JoinToken record,
+                        identity::PlanBootstrap(alone, 0, 1, [] { return EntropySeed(); }));
+  identity_ = IdentityFor(self, configured_id_, record);
+  return {};
+}
+
+// Loads the data before it changes any file, so that a refusal leaves the directory as it was.
+Status DataDir::BeginAdoption(const DataDirOptions& options) {
+  adopting_ = true;
+  keyspace::KeyspaceOptions settings = options.keyspace;
+  settings.hash_seed = EntropySeed();
+  adopted_ = std::make_unique<keyspace::Keyspace>(settings);
+  const keyspace::AccessContext access{.now_ms = clock_->WallMs(),
+                                       .log_index = kAdoptedIndex,
+                                       .feature_level = options.self.feature_level};
+  KIWI_RETURN_IF_ERROR(options.adopt(adopted_.get(), access));
+  identity_.disk = identity::NewId([] { return EntropySeed(); });
+  staged_name_ = kAdoptedName;
+  KIWI_RETURN_IF_ERROR(BootstrapAlone(options));
+  KIWI_RETURN_IF_ERROR(WriteIdentity(dir_, identity_, keys_));
+  return ClearForToken(PlaceOf(options), identity_);
+}
+
+Status DataDir::ConfirmAdoption() {
+  KIWI_RETURN_IF_ERROR(StoreIdentity());
+  adopting_ = false;
+  return {};
 }
 
 Status DataDir::OpenData(const DataDirOptions& options) {
@@ -160,7 +207,7 @@ Status DataDir::OpenData(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(CompleteDataLabel(PlaceOf(options), &label_));
   remembered_ = NewerMembership(remembered_, initial_.membership);
   const bool took_token = std::exchange(identity_.pending, false);
-  if (took_token) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
+  if (took_token && !adopting_) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
   KIWI_LOG(kInfo, "state loaded applied={} ms={}", loaded_index_,
            (clock_->MonotonicNs() - start_ns) / 1'000'000);
   if (label_.repairing && initial_.membership.voters.empty()) {
@@ -340,7 +387,8 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
 Status DataDir::OpenState(const DataDirOptions& options, const std::string& name) {
   KIWI_ASSIGN_OR_RETURN(loaded_.store,
                         StateStore::Open(StateOptionsOf(options, label_.disk_id), name));
-  if (unopened_ || !identity_.pending || !identity_.donates() || KeepsLog(identity_, persistent_))
+  if (unopened_ || adopting_ || !identity_.pending || !identity_.donates() ||
+      KeepsLog(identity_, persistent_))
     return {};
   const Result<std::string> found = staged_.Name(feature_level_);
   KIWI_RETURN_IF_ERROR(found.status());
@@ -379,6 +427,16 @@ Result<keyspace::CheckpointMeta> DataDir::LoadState(const DataDirOptions& option
   loaded_.keyspace = std::make_unique<keyspace::Keyspace>(keyspace);
   loaded_.checkpointer =
       std::make_unique<keyspace::Checkpointer>(loaded_.keyspace.get(), &loaded_.store->files());
+  if (const std::unique_ptr<keyspace::Keyspace> adopted = std::move(adopted_)) {
+    const keyspace::StripeLock lock(*loaded_.keyspace, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
+    loaded_.keyspace->TakeContents(*adopted);
+    loaded_.keyspace->checksum().Restart(kAdoptedIndex);
+    CheckpointHost host;
+    host.meta.term = 1;
+    host.clock.now_ms = clock_->WallMs();
+    return keyspace::CheckpointMeta{kAdoptedIndex, EncodeCheckpointHost(host)};
+  }
   Result<keyspace::CheckpointMeta> loaded = loaded_.checkpointer->Load(keyspace::LoadThreads());
   KIWI_RETURN_IF_ERROR(
       loaded.status().WithContext(options.dir + "/" + name + "/" + keyspace::kCheckpointName));

@@ -55,6 +55,10 @@ namespace kiwi::datadir {
 raft::Payload EncodeFirstEntry(const std::vector<std::vector<std::string>>& commands,
                                uint64_t feature_level);
 
+// Removes the files of a start that has adopted data, but has not reached DataDir::ConfirmAdoption.
+// Call this before anything else reads the directory. Returns kBusy if that start is still running.
+Status DiscardUnconfirmedAdoption(const DataDirOptions& options);
+
 // The state that DataDir::Open has loaded, from which the Raft node starts.
 struct LoadedState {
   std::shared_ptr<StateStore> store;
@@ -123,6 +127,11 @@ class DataDir {
   // Writes the current identity to disk, encrypted with the current key.
   Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
 
+  // After DataDirOptions::adopt, the identity on disk stays pending until ConfirmAdoption, so no
+  // client may be served before. adopting() returns true meanwhile.
+  Status ConfirmAdoption() KIWI_EXCLUDES(label_mu_, identity_mu_);
+  bool adopting() const { return adopting_.load(); }
+
   // SetIdentity, RefreshStaged and the methods of staged() block on disk I/O, and must not be
   // called concurrently.
 
@@ -184,6 +193,8 @@ class DataDir {
 
   DataDir(const DataDirOptions& options, Clock* clock);
   Status ChooseIdentity(const DataDirOptions& options);
+  Status BootstrapAlone(const DataDirOptions& options);
+  Status BeginAdoption(const DataDirOptions& options);
   Status OpenData(const DataDirOptions& options);
   Status OpenEmpty(DataDirOptions* options, const Damage* damage);
   // Describes the damage that an error from OpenData indicates. Returns nullopt if the error is not
@@ -218,6 +229,8 @@ class DataDir {
   Identity identity_;
   std::string staged_name_;
   StagedFile staged_;
+  std::unique_ptr<keyspace::Keyspace> adopted_;  // Set from BeginAdoption to LoadState.
+  std::atomic<bool> adopting_{false};
   raft::Membership first_membership_;  // The membership with which a new log starts.
   raft::Membership remembered_;
   // Describes an uninitialized or damaged disk. Set only while the node runs on an empty in-memory

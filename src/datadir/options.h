@@ -7,12 +7,17 @@
 #include <memory>
 #include <string>
 
+#include "base/status.h"
 #include "config/option.h"
 #include "keyspace/settings.h"
 #include "raft/core/types.h"
 #include "raft/node/node_options.h"
 #include "storage/crypt/keyring.h"
 
+namespace kiwi::keyspace {
+class Keyspace;
+struct AccessContext;
+}  // namespace kiwi::keyspace
 namespace kiwi::raft {
 struct OpenLogOptions;
 }
@@ -51,6 +56,9 @@ struct DataDirOptions {
   std::string boot_id;
   storage::FaultInjectionFs* fault_fs = nullptr;  // For tests. Must outlive the DataDir.
   std::function<void()> restart_now;              // See SnapshotKeeperOptions::restart_now.
+  // If set, a node without a raft port bootstraps a new cluster with the data that this function
+  // stores, and moves its earlier files to quarantine. See DataDir::ConfirmAdoption.
+  std::function<Status(keyspace::Keyspace*, const keyspace::AccessContext&)> adopt;
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
 

@@ -99,4 +99,6 @@ void FindChanged(Keyspace& keyspace, uint64_t since, std::span<CheckedKey> keys)
   for (CheckedKey& checked : keys) checked.changed |= !complete;
 }
 
+bool AnyKeyWasWritten(Keyspace& keyspace) { return !keyspace.impl().recent_changes.empty(); }
+
 }  // namespace kiwi::keyspace

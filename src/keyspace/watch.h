@@ -106,6 +106,7 @@ class RecentChanges {
     changes_[oldest_] = {fingerprint, log_index};
     oldest_ = (oldest_ + 1) % kCapacity;
   }
+  bool empty() const { return changes_.empty() && forgotten_ == 0; }
   // Visits the changes after the entry `since`. Returns false instead if it has forgotten some.
   template <typename Visit>
   bool ForEachSince(uint64_t since, const Visit& visit) const {
@@ -130,6 +131,9 @@ class RecentChanges {
   size_t oldest_ = 0;
   uint64_t forgotten_ = 0;  // The log index of the last change that was overwritten.
 };
+
+// Returns true if any log entry has ever written a key. No entry may be applied meanwhile.
+bool AnyKeyWasWritten(Keyspace& keyspace);
 
 struct CheckedKey {
   int db = 0;

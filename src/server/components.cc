@@ -47,7 +47,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       peer_calls(engine->node().id(), /*acts_as_one=*/!options.cluster_enabled,
                  &engine->node().runtime()),
       cluster(MakeCluster(options, *engine, &peer_calls, clock)),
-      backups(engine.get(), clock),
+      backups(engine.get(), config, clock),
       audit(options.audit, clock),
       cluster_users(&users, config, options.users),
       cluster_config(engine.get(), cluster ? &cluster->settings() : nullptr, config, &users,

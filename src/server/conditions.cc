@@ -4,10 +4,14 @@
 #include <spdlog/fmt/ranges.h>
 
 #include <algorithm>
+#include <fstream>
 #include <optional>
 #include <utility>
 #include <vector>
 
+#include "backup/file_ledger.h"
+#include "base/split_args.h"
+#include "base/text.h"
 #include "cluster/shards/sharding.h"
 #include "request/engine.h"
 #include "server/components.h"
@@ -87,6 +91,13 @@ constexpr health::Kind kEventsBacklog = {
     "find the consumer group with XINFO GROUPS, and start its workers or destroy it"};
 constexpr health::Kind kSaveFailed = {"save-failed", Severity::kWarning, kNoEffect,
                                       "remove the cause, and run BGSAVE"};
+constexpr health::Kind kFileNotLoaded = {
+    "file-not-loaded", Severity::kWarning, kNoEffect,
+    "run that kiwi-ctl import only if the whole cluster should go back to the file's data; in any "
+    "case, move the file away afterwards"};
+constexpr health::Kind kAdoptionIncomplete = {
+    "adoption-incomplete", Severity::kWarning, kNoEffect,
+    "recreate what is missing, and then delete adoption-notes.txt in the data directory"};
 
 constexpr int64_t kCertificateNoticeS = int64_t{14} * 86'400;
 constexpr int64_t kThreadStallMs = 10'000;
@@ -115,6 +126,22 @@ std::string DescribeLowDisk(request::Engine& engine) {
                        metrics::HumanBytes(disk->total_bytes), path);
   }
   return {};
+}
+
+std::string DescribeIgnoredFiles(const backup::FileLedger& ledger) {
+  const std::vector<std::string> paths = ledger.IgnoredFiles();
+  if (paths.empty()) return {};
+  return fmt::format(
+      "this node has not loaded {}; `kiwi-ctl import --flush {}` replaces all keys of the cluster "
+      "with those of the file, even if that has only the keys of one shard",
+      fmt::join(paths, ", "), QuoteArg(paths.front()));
+}
+
+std::string ReadAdoptionNotes(const backup::FileLedger& ledger) {
+  std::ifstream file(ledger.notes_path());
+  std::string notes;
+  std::getline(file, notes);
+  return Printable(notes, 2048);
 }
 
 // Returns nullopt while a write holds a stripe.
@@ -158,7 +185,11 @@ void ServerConditions::Measure() {
   std::string low_disk = DescribeLowDisk(*parts_.engine);
   const std::optional<std::string> hidden =
       parts_.options.cluster_enabled ? DescribeHiddenDatabases(parts_.engine->keyspace()) : "";
+  std::string ignored_files = DescribeIgnoredFiles(parts_.backups.files);
+  std::string adoption_notes = ReadAdoptionNotes(parts_.backups.files);
   MutexLock lock(mu_);
+  ignored_files_ = std::move(ignored_files);
+  adoption_notes_ = std::move(adoption_notes);
   low_disk_ = std::move(low_disk);
   if (hidden) hidden_databases_ = *hidden;
 }
@@ -203,6 +234,8 @@ void ServerConditions::Check(health::ConditionList& out) {
     MutexLock lock(mu_);
     out.Check(kDiskLow, low_disk_);
     out.Check(kHiddenDatabases, hidden_databases_);
+    out.Check(kFileNotLoaded, ignored_files_);
+    out.Check(kAdoptionIncomplete, adoption_notes_);
   }
   parts_.backups.archive.CheckConditions(out);
   const std::string key_fault = parts_.backups.key_watch.fault();

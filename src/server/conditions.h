@@ -37,6 +37,8 @@ class ServerConditions {
   Mutex mu_;
   std::string low_disk_ KIWI_GUARDED_BY(mu_);
   std::string hidden_databases_ KIWI_GUARDED_BY(mu_);
+  std::string ignored_files_ KIWI_GUARDED_BY(mu_);
+  std::string adoption_notes_ KIWI_GUARDED_BY(mu_);
   runtime::Service thread_;
 };
 

@@ -12,7 +12,6 @@
 #include <cstdio>
 #include <exception>
 #include <functional>
-#include <set>
 #include <span>
 #include <sstream>
 #include <string>
@@ -33,16 +32,16 @@
 #include "commands/scripting/lua/interpreter.h"
 #include "config/command_line.h"
 #include "config/config.h"
-#include "datadir/data_label.h"
+#include "datadir/data_dir.h"
 #include "monitoring/metrics_service.h"
 #include "request/engine.h"
+#include "search/import/aof_replay.h"
 #include "server/descriptors.h"
 #include "server/faults.h"
 #include "server/options.h"
 #include "server/server.h"
 #include "server/service.h"
 #include "server/tables.h"
-#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -114,7 +113,7 @@ Status StartServer(Server& server, const std::function<void()>& begin_shutdown) 
 // every step is written to survive a crash. An orderly stop would only have to free the half-loaded
 // data.
 Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& line,
-                                                    const std::optional<backup::Adoption>& adoption,
+                                                    backup::Adoption& adoption,
                                                     const ServerOptions& options, Clock* clock) {
   std::atomic<bool> restoring{!line.restore_from.empty()};
   runtime::Service watch("kiwi-signals");
@@ -125,6 +124,7 @@ Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& l
     FlushLog();
     _exit(unfinished ? 1 : 0);
   }));
+  KIWI_RETURN_IF_ERROR(datadir::DiscardUnconfirmedAdoption(options.engine));
   if (restoring) {
     KIWI_ASSIGN_OR_RETURN(const backup::Target until,
                           backup::ParseTarget(line.until_index, line.until_time));
@@ -133,8 +133,7 @@ Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& l
                            options.peers.sets_users ? &options.users : nullptr, clock));
     restoring = false;
   }
-  if (adoption) KIWI_RETURN_IF_ERROR(backup::StageAdoption(*adoption, options.engine, clock));
-  return request::Engine::Open(options.engine, clock);
+  return adoption.OpenEngine(options.engine);
 }
 
 // Opens /dev/null for each closed standard descriptor. Otherwise a server started with a closed
@@ -193,40 +192,6 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   KeepHostName(remembered, &options);
   KIWI_RETURN_IF_ERROR(ConfigureTls(*next, options));
   return membership::NextStart{options.peers, options.engine.keys};
-}
-
-// On the first start, warns about each Redis RDB or AOF file that it finds besides `adopted`.
-// Looks in the data directory and in the working directory, where Redis keeps them by
-// default.
-void WarnOfRedisFiles(const config::Config& config, const std::string& adopted) {
-  const std::string dir = *config.Find("dir");
-  if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
-  const std::set<std::string> names = {*config.Find("dbfilename"), *config.Find("appenddirname"),
-                                       *config.Find("appendfilename")};
-  std::set<std::string> found;
-  for (const std::string& folder : {dir, std::string(".")}) {
-    for (const std::string& name : storage::NamesIn(folder)) {
-      if (names.contains(name) || name == "appendonlydir" || name.ends_with(".rdb") ||
-          name.ends_with(".aof")) {
-        found.insert(storage::AbsolutePath(folder + "/" + name));
-      }
-    }
-  }
-  for (const std::string& path : found) {
-    if (adopted == path || adopted.starts_with(path + "/")) continue;
-    if (backup::ClusterOfRdbFile(path)) {
-      KIWI_LOG(kWarn,
-               "starting with an empty data directory, and ignoring an RDB file that Kiwi has "
-               "saved; a member gets its data from its cluster, so import the file only if the "
-               "whole cluster has lost its data file=\"{}\"",
-               path);
-      continue;
-    }
-    KIWI_LOG(kWarn,
-             "starting without the data of Redis or Valkey that lie here; load them with "
-             "`kiwi-ctl import FILE` file=\"{}\"",
-             path);
-  }
 }
 
 void WarnIfOpenToAll(const AcceptorOptions& options, const acl::AclUsers& users) {
@@ -324,13 +289,6 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   errors.Add(checked.status());
   if (!checked.ok()) return Fail(FindAllErrors(&config, errors));
   ServerOptions& options = *checked;
-  std::optional<backup::Adoption> adoption;
-  if (line.restore_from.empty()) {
-    adoption = backup::FindAdoption(config, options.engine);
-    WarnOfRedisFiles(config, adoption ? adoption->path : "");
-    // Adopted data take the place of their server, so its clients are meant to find them.
-    if (adoption) options.engine.clone_waits = false;
-  }
   if (options.engine.cache_mode()) LogCacheMode(config);
   commands::Renames::SetLocal(options.renames);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
@@ -355,11 +313,13 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { Restart(restart_args); };
+  backup::Adoption adoption(&config, search::ReplayIndexCommand, &clock);
   Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, adoption, options, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (fault_options.poison) fault::EnablePoison();
-  KeepHostName((*engine)->disk().remembered_membership(), &options);
+  datadir::DataDir& disk = (*engine)->disk();
+  KeepHostName(disk.remembered_membership(), &options);
   if (const Status s = ConfigureTls(config, options); !s.ok()) return Fail(s);
   net::Resolver resolver;
   if (options.cluster)
@@ -375,11 +335,11 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                      },
                  .request_restart = [] { kill(getpid(), SIGUSR1); },
                  .stop_requested = StopSignalPending,
-                 .before_clients =
-                     [&] {
-                       loading.Stop();
-                       return service.AnnounceListening();
-                     },
+                 .before_clients = [&]() -> Status {
+                   loading.Stop();
+                   KIWI_RETURN_IF_ERROR(service.AnnounceListening());
+                   return adoption.Confirm(disk);
+                 },
                  .faults = faults.get()});
   Components& parts = server.parts();
   parts.membership.identity.SetNextStart(

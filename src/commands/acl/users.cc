@@ -267,9 +267,6 @@ namespace {
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
 
-// This record lists the user names from the last applied configuration, each preceded by a space.
-constexpr std::string_view kNamesInFile = "users-in-file";
-
 std::string JoinNames(const AclUserTable& users) {
   std::string names;
   for (const auto& [name, rules] : users) names += " " + name;

@@ -30,6 +30,8 @@ inline constexpr std::string_view kUserRecords = "user:";
 // This record holds the total number of user deletions, in decimal. It does not exist until the
 // first deletion.
 inline constexpr std::string_view kDeletedUsersRecord = "users-deleted";
+// This record lists the user names from the last applied configuration, each preceded by a space.
+inline constexpr std::string_view kNamesInFile = "users-in-file";
 
 // Immutable: a changed user is a new object.
 struct AclUser {

@@ -16,7 +16,6 @@ from testing.server import Server
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import wait_until
 
-FILE_OF_REDIS = b"REDIS0009\xfe\x00\x00\x05order\x03old\xff" + bytes(8)
 LIBRARY = "#!lua name=saved\nredis.register_function('saved', function() return 42 end)"
 
 
@@ -109,23 +108,6 @@ def test_a_follower_saves_all_acknowledged_writes(cluster):
     ok(leader.command("SET", "a", "acknowledged"))
     background_save(follower)
     assert b"acknowledged" in rdb_file(follower).read_bytes()
-
-
-def test_a_file_of_redis_or_of_lost_data_is_not_overwritten(start_node, tmp_path):
-    def replace(folder, content, keys):
-        folder.mkdir()
-        (folder / "dump.rdb").write_bytes(content)
-        node = start_node(folder=folder)
-        assert (node.command("DBSIZE"), node.command("LASTSAVE")) == (keys, 0)
-        ok(node.command("SET", "order", "new"))
-        ok(node.command("SAVE"))
-        ok(node.command("SAVE"))
-        assert [file.read_bytes() for file in folder.glob("dump.rdb.kept-*")] == [content]
-        return node
-
-    first = replace(tmp_path / "redis", FILE_OF_REDIS, keys=1)
-    wiped = replace(tmp_path / "wiped", rdb_file(first).read_bytes(), keys=0)
-    wait_until("the log warns", lambda: "ignoring an RDB file that Kiwi has saved" in wiped.log.read_text())
 
 
 def test_save_points_and_shutdowns_write_the_file(start_node):

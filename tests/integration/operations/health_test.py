@@ -66,10 +66,12 @@ KINDS = {
 }
 # The tests of other features provoke the remaining conditions.
 ELSEWHERE = {
+    "adoption-incomplete": "durability/adoption_test.py",
     "archive-failed": "durability/backup_state_test.py",
     "cache-emptied": "cluster/cache_healing_test.py",
     "disputed": "cluster/divergence_test.py",
     "fenced": "cluster/identity_test.py",
+    "file-not-loaded": "durability/adoption_test.py",
     "foreign-caller": "cluster/sole_voter_test.py",
     "importing": "tools/import_mode_test.py",
     "index-building": "search/search_node_test.py",

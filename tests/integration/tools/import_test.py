@@ -11,6 +11,7 @@ import time
 import pytest
 
 from testing import redis_diff
+from testing.cluster import wait_condition
 from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
 from testing.migration import as_importer, managed_url, stall_under_pause, unread_bytes
 from testing.ports import free_port
@@ -798,5 +799,5 @@ def test_a_first_start_names_the_files_of_redis_that_it_ignores(start_node, tmp_
     (tmp_path / "dump.rdb").write_bytes(rdb_file(b"\0\1k\1v"))
     node = start_node(folder=tmp_path)
     assert node.command("GET", "k") == b"v"
-    wait_until("the log names the other", lambda: re.findall(r"kiwi-ctl import.*/([\w.]+)", node.log.read_text()) ==
-               ["appendonlydir"])
+    wait_condition(node, "file-not-loaded")
+    assert "appendonlydir" in node.conditions()["file-not-loaded"]

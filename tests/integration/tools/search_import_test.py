@@ -78,7 +78,7 @@ def test_the_rdb_data_of_search_modules_is_skipped(node, tmp_path):
     def module_data(name):
         letters = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
         module_id = sum(letters.index(letter) << (58 - 6 * i) for i, letter in enumerate(name))
-        return b"\xf7\x81" + struct.pack(">Q", module_id) + b"\2\1\2\0\0"
+        return b"\xf7\x81" + struct.pack(">Q", module_id) + b"\2\1\2\1\0"
 
     path = tmp_path / "dump.rdb"
     modules = b"".join(map(module_data, ("ft_index0", "scdtype00", "Vk-Search")))

@@ -19,8 +19,9 @@ class Skipper final : public ValueVisitor {
  public:
   explicit Skipper(FileEntry* entry) : entry_(entry) {}
 
-  bool OnModule(const std::string& name, uint64_t version) override {
-    // RediSearch and valkey-search write this data even if they have no index.
+  bool OnModule(const std::string& name, uint64_t version, uint64_t parts) override {
+    // A module that is loaded but unused writes only the position of its record, and counts of 0.
+    if (entry_->kind == FileEntry::Kind::kModuleData && parts <= 1) return true;
     if (entry_->kind == FileEntry::Kind::kModuleData &&
         (name == "ft_index0" || name == "scdtype00" || name == "Vk-Search")) {
       entry_->dropped =

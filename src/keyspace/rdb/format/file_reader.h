@@ -17,7 +17,7 @@ struct FileEntry {
   enum class Kind : uint8_t {
     kKey,
     kLibrary,     // `value` holds the source code of a function library.
-    kModuleData,  // Module data without a key; unsupported or dropped.
+    kModuleData,  // Module data without a key; empty, unsupported or dropped.
   };
   Kind kind = Kind::kKey;
   uint64_t db = 0;

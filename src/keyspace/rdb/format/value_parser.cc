@@ -239,8 +239,8 @@ class ValueParser {
     uint64_t id = 0;
     if (!in_.ReadLength(&id)) return false;
     if (id != kJsonTextId && id != kJsonCborId) {
-      return visitor_.OnModule(ModuleName(id), id & kModuleVersionMask) &&
-             SkipModuleParts(in_, ModuleName(id));
+      const std::optional<uint64_t> parts = SkipModuleParts(in_, ModuleName(id));
+      return parts && visitor_.OnModule(ModuleName(id), id & kModuleVersionMask, *parts);
     }
     std::string bytes;
     return Part(ModulePart::kText) && String(&bytes) && Part(ModulePart::kEnd) &&
@@ -273,15 +273,16 @@ bool ReadRawId(Input& in, EntryId* id) {
   return in.ReadBigEndian(&id->ms) && in.ReadBigEndian(&id->seq);
 }
 
-bool SkipModuleParts(Input& in, const std::string& module) {
+std::optional<uint64_t> SkipModuleParts(Input& in, const std::string& module) {
   using enum ModulePart;
   uint64_t part = 0;
-  uint64_t number = 0;
+  uint64_t count = 0;
   bool ok = true;
   while (ok && in.ReadLength(&part)) {
+    uint64_t number = 1;
     switch (ModulePart(std::min<uint64_t>(part, UINT8_MAX))) {
       case kEnd:
-        return true;
+        return count;
       case kSigned:
       case kUnsigned:
         ok = in.ReadLength(&number);
@@ -296,10 +297,11 @@ bool SkipModuleParts(Input& in, const std::string& module) {
         ok = in.SkipString();
         break;
       default:
-        return in.Fail("unknown part " + std::to_string(part) + " of data of the module " + module);
+        ok = in.Fail("unknown part " + std::to_string(part) + " of data of the module " + module);
     }
+    if (number != 0) ++count;
   }
-  return false;
+  return std::nullopt;
 }
 
 bool ParseValue(const Layout& layout, Input& in, ValueVisitor& visitor) {

@@ -91,12 +91,16 @@ class ValueVisitor {
 
   // Receives a JSON document. `id` is kJsonTextId or kJsonCborId.
   virtual bool OnDocument(uint64_t /*id*/, std::string&& /*bytes*/) { return true; }
-  // Receives the name and version of any other module, whose data the parser then skips.
-  virtual bool OnModule(const std::string& /*name*/, uint64_t /*version*/) { return true; }
+  // Receives the name and version of any other module, whose data the parser has skipped, and the
+  // result of SkipModuleParts.
+  virtual bool OnModule(const std::string& /*name*/, uint64_t /*version*/, uint64_t /*parts*/) {
+    return true;
+  }
 };
 
-// Skips the numbers and strings that a module has stored, up to their end mark.
-bool SkipModuleParts(Input& in, const std::string& module);
+// Skips the numbers and strings that a module has stored, up to their end mark. Returns how many of
+// them were not the integer 0, or nullopt if `in` fails.
+std::optional<uint64_t> SkipModuleParts(Input& in, const std::string& module);
 
 // Consumes one value without its type code. Returns false if `in` fails or the visitor stops. The
 // parser checks only as much as it needs to find the end of the value.

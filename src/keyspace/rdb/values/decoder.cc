@@ -92,7 +92,9 @@ class ElementDecoder final : public ValueVisitor {
     return bytes_left_ >= 0 && json::Parse(text, meter, &value_.document).ok();
   }
 
-  bool OnModule(const std::string& /*name*/, uint64_t /*version*/) override { return false; }
+  bool OnModule(const std::string& /*name*/, uint64_t /*version*/, uint64_t /*parts*/) override {
+    return false;
+  }
 
  private:
   bool UnpackWithin(Packing packing, std::string_view block, std::vector<std::string>* elements) {

@@ -8,6 +8,7 @@
 #include "base/build.h"
 #include "base/coding.h"
 #include "base/hash.h"
+#include "base/numbers.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
@@ -67,6 +68,17 @@ std::optional<uint64_t> ReadClusterId(std::string_view start) {
   if (std::from_chars(digits, digits + kClusterIdDigits, id, 16).ec != std::errc())
     return std::nullopt;
   return id;
+}
+
+int64_t ReadCreationTime(std::string_view start) {
+  Input in(start.substr(std::min<size_t>(start.size(), kFileHeaderBytes)));
+  for (Opcode opcode = Opcode::kEnd; in.ReadFixed(&opcode) && opcode == Opcode::kAux;) {
+    std::string name;
+    std::string value;
+    if (!in.ReadString(&name) || !in.ReadString(&value)) break;
+    if (int64_t unix_s = 0; name == "ctime" && ParseInt64(value, &unix_s)) return unix_s;
+  }
+  return 0;
 }
 
 void FileWriter::AddAux(std::string_view name, std::string_view value) {

@@ -24,6 +24,8 @@ struct FileHeader {
 // Returns the FileHeader::cluster_id of the file that begins with `start`, or nullopt if it has
 // none. The first 64 bytes are enough.
 std::optional<uint64_t> ReadClusterId(std::string_view start);
+// Returns FileHeader::unix_s from the first 256 bytes of a file, or 0 if they do not have it.
+int64_t ReadCreationTime(std::string_view start);
 
 // A FileWriter belongs to one thread. Call Begin, then the Add methods, then End. Each method
 // returns any error from the `write` callback. After an error, the writer must not be used.
