@@ -62,10 +62,10 @@ Execution::~Execution() = default;
 Status Execution::Charge(size_t bytes) {
   if (!stop_.Spend(8 + bytes / 8)) return stop_.status();
   bytes_ += bytes;
-  return MakeRoom(0);
+  return Reserve(0);
 }
 
-Status Execution::MakeRoom(size_t bytes) {
+Status Execution::Reserve(size_t bytes) {
   // Containers double, and the current row is copied on its way from its document to the table.
   if (bytes_ + bytes <= bytes_max_)
     return memory_.GrowTo(2 * bytes_ + 4 * bytes) ? Status() : stop_.status();
@@ -114,7 +114,7 @@ Result<size_t> Execution::FindGroup(const GroupStage& group, Held& held) {
 
 Status Execution::Group(const GroupStage& group, Held& held, const Row& row, size_t key) {
   for (; key < group.keys.size(); ++key) {
-    KIWI_RETURN_IF_ERROR(MakeRoom(held.key.size()));  // Any number of keys may name one column.
+    KIWI_RETURN_IF_ERROR(Reserve(held.key.size()));  // Any number of keys may name one column.
     const Value& value = row[group.keys[key]];
     if (value.list() == nullptr || value.list()->empty()) {
       value.present() && value.list() == nullptr ? value.Encode(&held.key)
@@ -133,7 +133,7 @@ Status Execution::Group(const GroupStage& group, Held& held, const Row& row, siz
   KIWI_ASSIGN_OR_RETURN(size_t at, FindGroup(group, held));
   size_t bytes = 0;
   for (const Reducer& reducer : group.reducers) {
-    KIWI_RETURN_IF_ERROR(MakeRoom(bytes += held.reductions[at++].Add(reducer, row)));
+    KIWI_RETURN_IF_ERROR(Reserve(bytes += held.reductions[at++].Add(reducer, row)));
     stop_.Spend(reducer.kind == Reducer::Kind::kCount ? 1 : row[reducer.column].memory_bytes() / 8);
   }
   return Charge(bytes);

@@ -41,7 +41,7 @@ class Execution {
   // Takes a row of Plan::loaded, which it may change. Not for kMerge.
   Status Add(Row& row);
   // Fails unless there is room for a current row of `bytes`.
-  Status MakeRoom(size_t bytes);
+  Status Reserve(size_t bytes);
   // Counts matches that were not added, because they are beyond the page of the first stage.
   void Skip(uint64_t rows) { skipped_ += rows; }
   // Takes the result of a kShard, and checks its untrusted bytes. Only for kMerge.

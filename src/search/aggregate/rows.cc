@@ -52,10 +52,10 @@ class RowLoader {
         row_[i] = i == rest_ ? Value(Value::List()) : Value();
       }
       if (const std::string* const text = row_[i].text())
-        KIWI_RETURN_IF_ERROR(execution_.MakeRoom(bytes += text->size()));
+        KIWI_RETURN_IF_ERROR(execution_.Reserve(bytes += text->size()));
     }
     if (!content.empty())
-      KIWI_RETURN_IF_ERROR(execution_.MakeRoom(bytes + BytesOfContent(content)));
+      KIWI_RETURN_IF_ERROR(execution_.Reserve(bytes + BytesOfContent(content)));
     for (const auto& [name, text] : content) ReadDocument(name, text);
     return execution_.Add(row_);
   }
