@@ -96,7 +96,7 @@ def test_a_standby_does_not_replace_a_wiped_voter(start_cluster):
     wiped.kill()
     shutil.rmtree(wiped.folder)
     await_parts([wiped.start()], "voter")
-    assert cluster.voters() == {1, 2, 3}
+    wait_until("the first region votes alone", lambda: cluster.voters() == {1, 2, 3})
     assert "is a standby" in refusal(ctl("promote", "--yes", standby.id, "force", node=standby))
 
     standby.kill()

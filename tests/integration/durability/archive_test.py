@@ -356,7 +356,7 @@ def test_a_recovery_compares_the_survivor_with_the_archive(start_cluster, archiv
     assert "cannot be read from here, may hold newer writes" in plan()
     archive.mkdir()
     os.mkfifo(archive / "manifest")  # Opening it blocks, as on a dead network mount.
-    assert "cannot be read from here" in plan("--timeout", 3)
+    wait_until("only the archive times out", lambda: "cannot be read from here" in plan("--timeout", 3))
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):

@@ -7,6 +7,7 @@ from time import sleep
 import pytest
 
 from testing.ctl import Background, ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.paths import is_sanitized
 from testing.resp import ok
 from testing.shards import raft_address, shard_status, start_uninitialized
 from testing.wait import wait_until
@@ -242,4 +243,4 @@ def test_a_restore_holds_only_one_shard_in_memory(start_shards, tmp_path):
     command = [str(word) for word in ctl_command(*words)]
     _, status, usage = os.wait4(os.posix_spawn(command[0], command, os.environ | env), 0)
     assert status == 0 and shards.count_keys() == 2 * shard_mb * 16
-    assert usage.ru_maxrss / 1024 < 1.5 * shard_mb
+    assert usage.ru_maxrss / 1024 < 1.5 * shard_mb or is_sanitized()

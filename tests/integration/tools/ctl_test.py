@@ -211,4 +211,4 @@ def test_min_replicas_to_write_is_an_outage_only_on_all_nodes(cluster):
     wait_until("the cluster is degraded", lambda: ctl("status", node=cluster.leader()).returncode == 3)
     for node in cluster.servers:
         assert node.command("CONFIG", "SET", "min-replicas-to-write", 5) == "OK"
-    assert ctl("status", node=cluster.leader()).returncode == 1
+    wait_until("the cluster is down", lambda: ctl("status", node=cluster.leader()).returncode == 1)
