@@ -103,6 +103,7 @@ serviceMonitor:
 
 # Keeps the backups under URL/backup and the archive under URL/archive, instead of in claims. backup.size and
 # archive.size then give the size of a temporary volume, which must hold one backup of all shards.
+# Before you move a running archive to a bucket, stop the archiver and run RAFT.ARCHIVE FORGET on each shard.
 s3:
   # Such as s3://bucket/prefix. Empty: no bucket.
   url: ""
@@ -125,7 +126,7 @@ backup:
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
   existingClaim: ""
-  # To verify a backup, this job and the archiver need as much memory as the largest key.
+  # To verify a backup, this job needs as much memory as the largest key.
   resources: {}
 
 # Runs `kiwi-ctl archive`, which keeps backups and all later writes, so that any moment can be restored.
@@ -137,6 +138,7 @@ archive:
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
   existingClaim: ""
+  # Restore drills need 1.25 times the memory of a node's data, plus 128 MB, or the nodes report archive-failed.
   resources: {}
 
 # Runs `kiwi-ctl recover` once, which may lose writes. The values may stay afterwards.
