@@ -24,6 +24,7 @@ function webServer(client) {
   app.use((error, request, response, next) => response.status(503).send(error.message));
   return new Promise((resolve) => {
     const server = app.listen(0, '127.0.0.1', () => resolve(`http://127.0.0.1:${server.address().port}`));
+    server.keepAliveTimeout = 0; // Closing an idle connection would race with the next request.
   });
 }
 
