@@ -43,6 +43,7 @@ class PortableGenerator(ReplicatedGenerator):
         if words[:1] == [b"pfmerge"]:  # Redis 6 merges some corrupt values, and no command corrupts these keys.
             return [b"PFMERGE", b"merged", *COUNTED_KEYS]
         unportable = (
+            words[:1] == [b"pfdebug"] or  # It changes an encoding without notifying an import that scans.
             b"zrangestore" in words or  # It can crash Redis 6.2.6, as can a huge offset of SETRANGE.
             words[:1] == [b"setrange"] and len(b"".join(words[2:3])) > 18 or
             # Redis 6.2.6 overflows on a huge count, and then crashes or sends a part of its reply.

@@ -96,9 +96,7 @@ def test_the_indexes_of_kvrocks_are_imported(node):
     create(source, "vectors SCHEMA v VECTOR HNSW 6 TYPE FLOAT64 DIM 3 DISTANCE_METRIC L2")
     ok(source.command("JSON.SET", "k", "$", '{"t":"a|B","n":2}'))
     url = f"redis://127.0.0.1:{source.port}"
-    done = ctl("import", "--dry-run", url, node=node)
-    assert done.returncode == 1 and "not imported: the index vectors" in done.stderr and "FLOAT64" in done.stderr, done
-    ok(source.command("FT.DROPINDEX", "vectors"))
     succeeded(ctl("import", url, node=node))
+    assert "FLOAT64" in str(node.command("FT.INFO", "vectors"))
     assert node.command("FT.SEARCH", "documents", "@t:{B} @n:[2 2]", "NOCONTENT") == [1, b"k"]
     assert node.command("FT.SEARCH", "documents", "@t:{b}") == [0]
