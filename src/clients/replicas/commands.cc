@@ -80,7 +80,6 @@ void Synchronize(Context& ctx, bool partial_form) {
   // second, and each file costs a checkpoint.
   if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
   if (!options.only_data) replica.Follow();
-  if (partial_form && !options.only_data) replica.ChooseProbeKey();
   const Result<DataFile> file = ctx.server->data_files->Make(options);
   if (!file.ok()) return Fail(ctx, file.status().message());
   if (!options.takes_field_expiry && file->has_expiring_fields) return RefuseOlderReplica(ctx);

@@ -24,9 +24,7 @@ Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
     return file.SyncPart();
   };
   KIWI_RETURN_IF_ERROR(ConvertToRdb(
-      checkpoint,
-      {.keys = options.keys, .functions = options.functions, .probe_key = options.probe_key}, write,
-      has_documents));
+      checkpoint, {.keys = options.keys, .functions = options.functions}, write, has_documents));
   return file.Sync();
 }
 
@@ -57,8 +55,6 @@ Status ConvertToRdb(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
     return {};
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(write_part));
-  if (!options.probe_key.empty())
-    KIWI_RETURN_IF_ERROR(writer.AddExpiredDocument(options.probe_key));
   if (has_documents != nullptr) *has_documents = writer.has_documents();
   return writer.End();
 }

@@ -23,7 +23,6 @@ struct RdbOptions {
   // See rdb::FileHeader for these two.
   bool redis_dialect = false;
   uint64_t cluster_id = 0;
-  std::string probe_key = {};  // See ReplicaOptions.
 };
 
 // Converts a checkpoint to an RDB file, and passes the file to `write` in pieces. Blocks, and stops

@@ -6,7 +6,6 @@
 #include <memory>
 #include <utility>
 
-#include "base/clock.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "commands/core/expiry_args.h"
@@ -128,19 +127,6 @@ void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
   Join({.queue = std::move(replica), .takes_field_expiry = options.takes_field_expiry});
 }
 
-void ReplicationFeed::NoteForcedSync() {
-  ++forced_syncs_;
-  forced_sync_ns_ = SystemClock().MonotonicNs();
-}
-
-std::string ReplicationFeed::NewProbeKey() {
-  // Afterwards, a replica without JSON can attach again to a node without documents.
-  constexpr int64_t kProbeNs = 60'000 * kNsPerMs;
-  MutexLock lock(mu_);
-  if (forced_syncs_ < 2 || SystemClock().MonotonicNs() - forced_sync_ns_ > kProbeNs) return {};
-  return "kiwi-json-probe:" + RandomId();
-}
-
 std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
                                                      uint64_t index,
                                                      const ReplicaOptions& options) {
@@ -149,7 +135,6 @@ std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue
                                   [&](const Replica& r) { return r.queue.get() == &replica; });
   if (found == replicas_.end()) return std::nullopt;
   if (!options.takes_documents && document_index_ > index) {
-    NoteForcedSync();
     replicas_.erase(found);
     return std::nullopt;
   }
@@ -164,14 +149,7 @@ std::optional<StreamPosition> ReplicationFeed::Start(const connection::PushQueue
   for (auto next = first; next != held.end(); ++next) found->queue->Add(next->message);
   found->started = true;
   stream_->SelectAnew();
-  StreamPosition position{stream_->id(), first != held.end() ? first->offset : stream_->end()};
-  if (!options.probe_key.empty()) {
-    ReplicatedUnit removal;
-    removal.first_db = removal.last_db = 0;
-    commands::AppendCommand({"del", options.probe_key}, &removal.commands);
-    Send(removal);
-  }
-  return position;
+  return StreamPosition{stream_->id(), first != held.end() ? first->offset : stream_->end()};
 }
 
 bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
@@ -231,7 +209,6 @@ void ReplicationFeed::Send(const ReplicatedUnit& unit) {
   if (!stream_) return;
   if (unit.has_document) {
     document_index_ = unit.index;
-    if (refuses_documents_ && !replicas_.empty()) NoteForcedSync();
     if (refuses_documents_)
       return EndStream(
           "a JSON document was stored, and a full sync shows which replicas have JSON");

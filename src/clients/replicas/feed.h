@@ -50,9 +50,6 @@ struct ReplicaOptions {
   // The replica supports JSON. It cannot say so, but proves it by loading an RDB file that has a
   // document. A server without JSON would ignore the commands that store one.
   bool takes_documents = false;
-  // If set, the RDB file gets an expired document of this name as that proof. The stream deletes
-  // it.
-  std::string probe_key = {};
 };
 
 // --- statistics ---
@@ -146,9 +143,6 @@ class ReplicationFeed {
   // field gets a time to live.
   void Add(std::shared_ptr<connection::PushQueue> replica, const ReplicaOptions& options = {})
       KIWI_EXCLUDES(mu_);
-  // Returns a new ReplicaOptions::probe_key if documents keep forcing full syncs, because they are
-  // gone before an RDB file has them. Otherwise returns an empty string.
-  std::string NewProbeKey() KIWI_EXCLUDES(mu_);
   // Starts sending the replica the changes made after log index `index`, and returns the stream
   // position at which they begin. Returns nullopt if the replica has been dropped, because it
   // exceeded its output limit or this node's data was replaced. Without takes_documents, the next
@@ -222,7 +216,6 @@ class ReplicationFeed {
   void Join(Replica replica) KIWI_REQUIRES(mu_);
   void Send(const ReplicatedUnit& unit) KIWI_REQUIRES(mu_);
   void CloseReplicasWithoutFieldExpiry() KIWI_REQUIRES(mu_);
-  void NoteForcedSync() KIWI_REQUIRES(mu_);
   void BeginStream() KIWI_REQUIRES(mu_);
   // Closes all replicas, and frees the backlog.
   void EndStream(std::string_view why) KIWI_REQUIRES(mu_);
@@ -249,9 +242,6 @@ class ReplicationFeed {
   // True if a replica of this stream, which may still resume, has started without takes_documents.
   bool refuses_documents_ KIWI_GUARDED_BY(mu_) = false;
   uint64_t document_index_ KIWI_GUARDED_BY(mu_) = 0;  // The log index of the last document sent.
-  // The number of full syncs that documents have forced, and the monotonic time of the last.
-  uint64_t forced_syncs_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t forced_sync_ns_ KIWI_GUARDED_BY(mu_) = 0;
   // When the last replica disconnected, or 0 while any replica is connected.
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
@@ -280,7 +270,6 @@ class ReplicaClient {
   }
 
   ReplicaOptions& options() { return options_; }
-  void ChooseProbeKey() { options_.probe_key = feed_.NewProbeKey(); }
   bool follows() const { return follows_; }
   // Makes the client a replica. The feed buffers its changes until Start.
   void Follow() {
@@ -292,7 +281,6 @@ class ReplicaClient {
   // which they begin. Returns nullopt if the feed has dropped the replica since Follow.
   std::optional<StreamPosition> Start(uint64_t index) {
     auto position = feed_.Start(*pushes_.get(), index, options_);
-    connection::PushQueue::Wake();
     record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }

@@ -294,24 +294,6 @@ def test_the_first_document_forces_a_full_sync(node):
     assert command[1:4] == [b"k", b"0", node.command("DUMP", "k")]
 
 
-def test_short_lived_documents_force_only_two_full_syncs(node, reference):
-    flash = ("EVAL", "redis.call('JSON.SET', 'k', '$', '[]') redis.call('DEL', 'k')", 0)
-    for _ in range(2):
-        with synchronize(node) as replica, pytest.raises(ConnectionError):
-            ok(node.command(*flash))
-            while True:
-                assert replica.read()[0] != b"restore"
-    with synchronize(node) as replica:
-        ok(node.command(*flash))
-        commands = [replica.read()]
-        while commands[-1][0] != b"restore":
-            commands.append(replica.read())
-    assert any(command[0] == b"del" and command[1].startswith(b"kiwi-json-probe:") for command in commands)
-    ok(reference.command("REPLICAOF", "127.0.0.1", node.port))
-    wait_until("a replica without JSON names the type", lambda: "ReJSON-RL" in reference.log_tail(100))
-    reference.expect_exit(0)
-
-
 def test_a_replica_without_json_fails_loudly(node, reference):
     replication.follow(reference, node)
     ok(node.command("JSON.SET", "k", "$", "[]"))

@@ -144,19 +144,6 @@ Status FileWriter::AddKeys(const keyspace::Db& db) {
   return Flush();
 }
 
-Status FileWriter::AddExpiredDocument(std::string_view key) {
-  has_documents_ = true;
-  PutFixed(&buffer_, Opcode::kSelectDb);
-  PutLength(&buffer_, 0);
-  PutFixed(&buffer_, Opcode::kExpiresAtMs);
-  PutFixed(&buffer_, uint64_t{1});
-  const std::string value = EncodeDocument("{}");
-  buffer_ += value.front();
-  PutString(&buffer_, key);
-  buffer_.append(value, 1);
-  return Flush();
-}
-
 Status FileWriter::End() {
   PutFixed(&buffer_, Opcode::kEnd);
   const uint64_t checksum = Crc64Jones(buffer_, checksum_);

@@ -39,8 +39,6 @@ class FileWriter {
   // Writes all live keys. The caller must hold every stripe's lock, unless no other thread uses the
   // keyspace.
   Status AddKeys(const keyspace::Db& db);
-  // Writes an expired JSON document to database 0. No other key may have its name.
-  Status AddExpiredDocument(std::string_view key);
   Status End();
 
   uint64_t bytes() const { return bytes_; }
