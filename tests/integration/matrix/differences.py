@@ -43,6 +43,10 @@ DIFFERENCES = [
     Difference("A read-only node is no replica, so it can wait for other nodes.", "^wait(aof)?/.*/read_only/", "error"),
     Difference("Kiwi's nodes have their logs on disk. The reference runs without an append-only file.", "^waitaof/",
                "reply", r"\[[01], [012]\].* <> .*\[0, 0\]"),
+    Difference("These commands check an index before they log their change, which a transaction or script cannot do.",
+               r"^ft\.(alias\w+|alter)/", "error", "^.ERR this command is not allowed in a transaction or script"),
+    Difference("Admission refuses a string that is far above maxmemory before the command checks its length.",
+               "^setrange/.*/evicting/", "error", "^.OOM.* <> .ERR string exceeds"),
     # Events and tracking
     Difference("A command that finds an expired key leaves its removal to the background, unless it creates it anew.",
                "/expired/", "events", erased=r"^(.*) expired\n(?!(.*\n)*\1 new$)"),
