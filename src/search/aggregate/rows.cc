@@ -54,8 +54,7 @@ class RowLoader {
       if (const std::string* const text = row_[i].text())
         KIWI_RETURN_IF_ERROR(execution_.Reserve(bytes += text->size()));
     }
-    if (!content.empty())
-      KIWI_RETURN_IF_ERROR(execution_.Reserve(bytes + BytesOfContent(content)));
+    if (!content.empty()) KIWI_RETURN_IF_ERROR(execution_.Reserve(bytes + BytesOfContent(content)));
     for (const auto& [name, text] : content) ReadDocument(name, text);
     return execution_.Add(row_);
   }
