@@ -35,6 +35,9 @@ struct ProgramHabits {
   // How much the last applied call increased memory usage, beyond the size of its arguments.
   // Measured only while maxmemory is set; UINT64_MAX until the first measurement.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
+  // A decaying maximum of what calls took from their growth budget beyond their arguments. Unlike
+  // extra_bytes, it includes values that replace others.
+  std::atomic<uint64_t> stored_bytes{0};
 };
 
 struct StoredProgram {

@@ -661,6 +661,11 @@ void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
   }
 }
 
+bool MemoryLimiter::LogsHeadroom() const {
+  return keyspace_->Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0 &&
+         node_->feature_level() >= keyspace::kLevelOfVersion12;
+}
+
 void MemoryLimiter::Release(Batch& batch) {
   Pass::Room& room = batch.pass.room;
   room.unapplied = 0;

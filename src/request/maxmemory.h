@@ -193,6 +193,8 @@ class MemoryLimiter {
   // kUnknownGrowth. If the reservation fails, the script still runs, but later writes in the same
   // pipeline wait until it has been applied.
   void Expect(Batch& batch, uint64_t bytes);
+  // Returns true if a script that is logged now carries a commands::Headroom.
+  bool LogsHeadroom() const;
   // Releases the reservations of a pass that was applied or has failed.
   void Release(Batch& batch);
   // Returns true if memory in use plus reserved memory exceeds maxmemory.

@@ -132,9 +132,7 @@ void RunOnce(Context& ctx) {
   if (!inner) return ctx.reply.Error(kSyntaxError);
 
   // Store no receipt for NOSCRIPT or BUSY, because the client will retry with the same receipt key.
-  const bool runs = inner->args[0] != kLoggedScript ||
-                    (!NamesMissingScript(inner->args[1], ctx.keyspace.scripts()) &&
-                     !FollowsRunaways(ctx.keyspace.records(), ctx.db.access()));
+  const bool runs = inner->args[0] != kLoggedScript || !WillNotStart(ctx, inner->args[1]);
   // Use the logged protocol version, not that of ctx.reply, so that all nodes store the same reply.
   // For the same reason, a reply that a receipt can hold needs no reservation.
   std::string& replies = ctx.reply.buffer();

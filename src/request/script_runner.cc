@@ -221,6 +221,8 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
       target.program != nullptr && target.program->counts_other_channels);
   ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
+  if (memory_->LogsHeadroom())
+    admission.headroom = commands::Headroom::Measure(keyspace_->records(), target.program.get());
   return commands::LoggedScriptArgs(
       args, batch.requests.Keep(LoggedScriptName(args, target, batch.session().user(), admission)));
 }

@@ -103,7 +103,9 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
 void WriteEstimate::AddScript(Args args) {
   if (keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
   const auto program = commands::FindScript(args, keyspace_.scripts()).program;
-  const uint64_t extra = program != nullptr ? program->habits->extra_bytes.load() : 0;
+  if (program == nullptr) return;
+  const keyspace::ProgramHabits& habits = *program->habits;
+  const uint64_t extra = std::max<uint64_t>(habits.extra_bytes, habits.stored_bytes);
   (extra == commands::kUnknownGrowth ? possible_ : known_) += std::min(extra, 2 * growth_limit_);
 }
 
@@ -143,8 +145,7 @@ void WriteEstimate::AddDerived(const Command& command, Args args, const keyspace
       bytes = 2 * object->memory_bytes() + kBytesPerItem * WalkElements(*object).size;
     if (std::ranges::any_of(
             args, [](std::string_view arg) { return commands::EqualsIgnoreCase(arg, "get"); }))
-      possible_ += std::min((bytes + unapplied_) / kBytesPerItem * args.size() * kSmallValueBytes,
-                            2 * growth_limit_);
+      possible_ += 2 * growth_limit_;  // The patterns may name values of any size.
   }
   known_ += bytes;
   possible_ += unapplied_ - std::min(unapplied_, bytes);

@@ -26,10 +26,6 @@ bool CountsAllRunaways(const keyspace::AccessContext& access);
 uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index);
 // Counts a runaway of the entry that is being applied.
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access);
-// Counts `bytes` that a call has stored, and that its admission could not know of. If
-// apply-growth-limit is set, twice as much within one entry has the effect of too many runaways.
-void NoteUnforeseenGrowth(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
-                          int64_t bytes);
 // Returns true if the entry that is being applied has had too many runaways, `times` over.
 bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
                      unsigned times = 1);

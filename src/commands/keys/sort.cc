@@ -15,7 +15,6 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
-#include "commands/core/runaways.h"
 #include "commands/core/spec.h"
 #include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
@@ -356,10 +355,7 @@ void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items
     if (gets.empty()) add(item.element);
     if (!VisitValues(ctx.db, item.element, gets, meter, add)) return RefuseOverBudget(ctx);
   }
-  if (!gets.empty()) {
-    Spend(ctx.budget, {.growth = bytes});
-    NoteUnforeseenGrowth(ctx.keyspace, ctx.db.access(), bytes);
-  }
+  if (!gets.empty()) Spend(ctx.budget, {.growth = bytes});
   ctx.db.Delete(key);
   if (!values.empty()) {
     ListWriter list(ctx.db, key);

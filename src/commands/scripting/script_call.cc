@@ -44,6 +44,7 @@ enum LoggedFlag : uint8_t {
   kLoggedRestricted = 4,
   kLoggedRenames = 8,
   kLoggedAllowAll = 16,
+  kLoggedHeadroom = 32,
 };
 
 struct LoggedName {
@@ -65,12 +66,17 @@ std::string EncodeLoggedName(const LoggedName& name) {
   PutFixed(&out, static_cast<uint8_t>((admission.out_of_memory ? kLoggedOutOfMemory : 0) |
                                       (admission.cluster_mode ? kLoggedClusterMode : 0) |
                                       (admission.allow_all ? kLoggedAllowAll : 0) |
+                                      (admission.headroom ? kLoggedHeadroom : 0) |
                                       (name.user ? kLoggedRestricted : 0) |
                                       (admission.renames.empty() ? 0 : kLoggedRenames)));
   PutLengthPrefixed(&out, admission.write_error);
   PutLengthPrefixed(&out, admission.receivers);
   PutLengthPrefixed(&out, name.user.value_or(""));
   if (!admission.renames.empty()) PutLengthPrefixed(&out, admission.renames);
+  if (const auto& room = admission.headroom) {
+    for (const uint64_t bytes : {room->free, room->reserved, room->overruns})
+      PutVarint(&out, bytes);
+  }
   return out.append(name.body);
 }
 
@@ -85,6 +91,12 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
     return false;
   }
   if ((flags & kLoggedRenames) != 0 && !GetLengthPrefixed(&in, &admission.renames)) return false;
+  if ((flags & kLoggedHeadroom) != 0) {
+    Headroom& room = admission.headroom.emplace();
+    for (uint64_t* const bytes : {&room.free, &room.reserved, &room.overruns}) {
+      if (!GetVarint(&in, bytes)) return false;
+    }
+  }
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
   admission.allow_all = (flags & kLoggedAllowAll) != 0;
@@ -281,15 +293,22 @@ void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
                                        2 * static_cast<uint64_t>(stop) + (failed ? 1 : 0));
 }
 
+// Returns why a logged call must not start now, or an empty string.
+std::string_view BusyError(const Context& ctx, const ScriptAdmission& admission) {
+  const keyspace::Records& records = ctx.keyspace.records();
+  if (FollowsRunaways(records, ctx.db.access())) return kAfterRunaways;
+  return admission.headroom && admission.headroom->IsUsedUp(records) ? kHeadroomUsedUp : "";
+}
+
 // Runs the program and charges its work to the host's budget. Returns true if the program must be
 // run again on a worker, because it exceeded only the smaller budget of a net loop
 // (ScriptRun::budget).
-bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, ScriptHost& host) {
+bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size_t heap_bytes_max,
+                ScriptHost& host) {
   const bool applied = ctx.session == nullptr;
   const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
                                                   : lua::InterpreterLease::For::kRead);
   Budget& budget = host.budget();
-  const int64_t growth_left = budget.growth_left();
   for (const std::string_view input : ScriptInputs(ctx.args))
     budget.Grant({.growth = ElementGrowth(input.size())});
   const int64_t limit = budget.work_left();
@@ -300,7 +319,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
                              .text = target.program->text,
                              .library = target.script == nullptr,
                              .hash_seed = ctx.keyspace.hash_seed(),
-                             .heap_bytes_max = ScriptHeapBytesMax(ctx),
+                             .heap_bytes_max = heap_bytes_max,
                              .room = applied ? nullptr : &room};
   const bool repeats =
       ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
@@ -314,10 +333,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
        .repeats_program = repeats,
        .portable_numbers = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12},
       host, ctx.reply);
-  if (applied) {
-    NoteScriptEnd(ctx, result.stop, begin);
-    NoteUnforeseenGrowth(ctx.keyspace, ctx.db.access(), growth_left - budget.growth_left());
-  }
+  if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
     NoteRunaway(ctx.keyspace.records(), ctx.db.access());
@@ -329,6 +345,22 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
     target.program->habits->slow.store(result.work > kQuickScriptWork, std::memory_order_relaxed);
   }
   return result.stop == lua::Stop::kBudget && work < limit;
+}
+
+// Runs a logged program with a heap and a growth budget that fit into `room`.
+void RunWithin(const Headroom& room, Context& ctx, const ScriptTarget& target, size_t key_count,
+               ScriptHost& host) {
+  Budget& budget = host.budget();
+  const int64_t left = std::max<int64_t>(budget.growth_left(), 0);
+  const auto allowed =
+      static_cast<int64_t>(std::min(static_cast<uint64_t>(left), room.reserved + room.Allowance()));
+  budget.Spend({.growth = left - allowed});
+  RunProgram(ctx, target, key_count, std::min<size_t>(ScriptHeapBytesMax(ctx), room.Allowance()),
+             host);
+  room.Settle(
+      static_cast<uint64_t>(std::clamp<int64_t>(allowed - budget.growth_left(), 0, allowed)),
+      ctx.keyspace.records(), *target.program->habits);
+  budget.Spend({.growth = allowed - left});  // For the rest of a transaction.
 }
 
 void RunScript(Context& ctx) {
@@ -356,8 +388,8 @@ void RunScript(Context& ctx) {
     return ctx.reply.Error(count_error);
   }
   if (target.program == nullptr) return ctx.reply.Error(target.error);
-  if (applied && FollowsRunaways(ctx.keyspace.records(), ctx.db.access()))
-    return ctx.reply.Error(kAfterRunaways);
+  if (const std::string_view busy = applied ? BusyError(ctx, name.admission) : ""; !busy.empty())
+    return ctx.reply.Error(busy);
 
   const bool declared = (target.flags & lua::kUndeclared) == 0;
   const bool no_writes = (target.flags & lua::kNoWrites) != 0;
@@ -390,7 +422,9 @@ void RunScript(Context& ctx) {
                   watched);
   const size_t begin = ctx.reply.buffer().size();
   GrowthMeter meter(ctx, target.program->habits.get());
-  if (RunProgram(ctx, target, key_count, host)) {
+  if (name.admission.headroom) {
+    RunWithin(*name.admission.headroom, ctx, target, key_count, host);
+  } else if (RunProgram(ctx, target, key_count, ScriptHeapBytesMax(ctx), host)) {
     ctx.reply.buffer().resize(begin);
     ctx.script->end = ScriptRun::End::kSlow;
   }
@@ -530,10 +564,12 @@ bool NamesFunction(std::string_view logged_name) {
   return ParseLoggedName(logged_name, &name) && name.kind == kByFunction;
 }
 
-bool NamesMissingScript(std::string_view logged_name, ScriptStore& scripts) {
+bool WillNotStart(const Context& ctx, std::string_view logged_name) {
   LoggedName name;
-  return ParseLoggedName(logged_name, &name) && (name.kind == kBySha || name.kind == kByFunction) &&
-         LoggedTarget(name, scripts).program == nullptr;
+  if (!ParseLoggedName(logged_name, &name)) return false;
+  return ((name.kind == kBySha || name.kind == kByFunction) &&
+          LoggedTarget(name, ctx.keyspace.scripts()).program == nullptr) ||
+         !BusyError(ctx, name.admission).empty();
 }
 
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name) {

@@ -13,12 +13,14 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "commands/acl/users.h"
 #include "commands/core/command.h"
+#include "commands/scripting/headroom.h"
 #include "keyspace/scripts.h"
 
 namespace kiwi::commands {
@@ -56,6 +58,8 @@ struct ScriptAdmission {
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.
   std::string_view renames;      // From Renames::Encode.
+  // Set for a logged call if apply-growth-limit is, from keyspace::kLevelOfVersion12.
+  std::optional<Headroom> headroom;
 };
 
 // The inputs and the outcome of an attempt to run a script as a read, without the log.
@@ -96,9 +100,9 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
 // Returns `logged_name`, a result of LoggedScriptName, with its user replaced by `user`.
 std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& user);
 
-// Returns true if `logged_name` (from LoggedScriptName) refers to a script or function that is not
-// stored, in which case the call will not run. Only the applier may call this.
-bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
+// Returns true if the call with `logged_name` (from LoggedScriptName) will not start, because its
+// program is not stored, or because it gets BUSY. Only the applier may call this.
+bool WillNotStart(const Context& ctx, std::string_view logged_name);
 
 // Extracts the script text, SHA-1 or function name from `logged_name` (see LoggedScriptName).
 // Returns "" if `logged_name` is malformed.

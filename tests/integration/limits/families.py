@@ -106,6 +106,9 @@ def lists(n):
     yield Form("SORT_RO ones BY value* ALPHA")
     yield Form(f"SORT ones BY nosort LIMIT 0 {n(25_000)} GET value*")
     yield Form("SORT ones LIMIT 0 1 STORE out")
+    yield Data("few", call("RPUSH few", *[1] * 6))
+    yield string("wide1", n(MB))
+    yield Form(f"SORT few GET wide* STORE out{COPY}", undo=call(f"DEL out{COPY}"))
     yield Form("BLPOP of many keys", call("BLPOP" + numbered(f"{COPY}:#", n(20_000)), 0.01))
 
 

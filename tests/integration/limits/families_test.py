@@ -231,3 +231,30 @@ def test_a_node_survives(family, options, nodes, share, chance):
             node.kill()
             node.start()
             cluster.wait_serving(DEADLINE_SECONDS)
+
+
+# Holds ARGV[1] megabytes in its heap, and stores them.
+GREEDY = """local held = {}
+    for i = 1, 10 * ARGV[1] do held[i] = string.rep('x', 1e5 + i) redis.call('RPUSH', KEYS[1], held[i]) end
+    redis.call('SET', 'ran', 1)"""
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("clients, free_megabytes", [(CLIENTS, 80), (1, 4)])
+def test_modest_scripts_turn_greedy(clients, free_megabytes, chance):
+    """`free_megabytes` are left below the point at which writes stop. The scripts differ, so none predicts another."""
+    scripts = [f"local {'a' * (1 + i)} {GREEDY}" for i in range(clients)]
+    with memory_cgroups(1, LIMIT_BYTES) as groups, contextlib.closing(Cluster({}, 1)) as cluster:
+        node = cluster.servers[0]
+        node.launcher = groups[0].launcher()
+        cluster.start()
+        with step("the scripts", cluster, groups), node.client() as client:
+            insist(node, [call("EVAL", script, 1, "k", 0) for script in scripts * 3])
+            count = 0
+            while client.command("SET", count, chance.randbytes(MB // 8)) == "OK":
+                count += 1
+            client.command("DEL", *range(8 * free_megabytes))
+            insist(node, [call("SET served 1")])
+            send_all(node, [[call("EVAL", script, 1, f"k{i}", 15)] for i, script in enumerate(scripts)], False)
+            assert client.command("KEYS", "k*"), "no script has run"

@@ -1,0 +1,59 @@
+#include "commands/scripting/headroom.h"
+
+#include <algorithm>
+#include <bit>
+#include <string>
+#include <utility>
+
+#include "base/coding.h"
+#include "base/memory_account.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr std::string_view kOverrunsRecord = "script-overruns";
+constexpr uint64_t kAllowanceBytesMin = 4 << 20;
+// Spares ordinary scripts the update of the record.
+constexpr uint64_t kIgnoredOverrunBytesMax = 1 << 10;
+
+uint64_t ReadOverruns(const keyspace::Records& records) {
+  const keyspace::Records::Text text = records.Find(kOverrunsRecord);
+  if (text == nullptr) return 0;
+  std::string_view in = *text;
+  uint64_t bytes = 0;
+  return GetFixed(&in, &bytes) ? bytes : 0;
+}
+
+}  // namespace
+
+Headroom Headroom::Measure(const keyspace::Records& records,
+                           const keyspace::StoredProgram* program) {
+  const uint64_t seen = ReadOverruns(records);  // First, so that the free memory reflects them.
+  return {.free = memory::Account::OfProcess().Capacity(),
+          .reserved = program != nullptr ? program->habits->stored_bytes.load() : 0,
+          .overruns = seen};
+}
+
+// The growth fits into the free memory, and the heap into the margin that the account leaves. The
+// result is a power of two, because a script is compiled again for each limit of its heap.
+uint64_t Headroom::Allowance() const {
+  return std::bit_floor(std::max(kAllowanceBytesMin, free / 4 * 3));
+}
+
+// The counter has the budget's logical bytes, and small values take several times as much memory.
+bool Headroom::IsUsedUp(const keyspace::Records& records) const {
+  return ReadOverruns(records) > overruns + std::max(kAllowanceBytesMin, free) / 8;
+}
+
+void Headroom::Settle(uint64_t bytes, keyspace::Records& records,
+                      keyspace::ProgramHabits& habits) const {
+  habits.stored_bytes = std::max(bytes, habits.stored_bytes / 8 * 7);
+  if (bytes <= reserved + kIgnoredOverrunBytesMax) return;
+  // Passing the bytes through the account brings its next sample forward.
+  memory::Reservation(memory::Use::kWrites).Resize(bytes - reserved);
+  std::string text;
+  PutFixed(&text, ReadOverruns(records) + bytes - reserved);
+  records.Set(kOverrunsRecord, std::move(text));
+}
+
+}  // namespace kiwi::commands
