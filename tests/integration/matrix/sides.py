@@ -134,7 +134,9 @@ class Side:
             client.send(encode("RESET"))
             while client.read() != "RESET":
                 pass
-        if self._condition.changes_role and scenario.command.name in TELL_THE_ROLE:
+        name = scenario.command.name
+        if name == "client|capa" or (self._condition.changes_role and name in TELL_THE_ROLE):
+            # A capability outlives RESET.
             # A node that becomes writable soon disconnects the clients that know it as a replica.
             self._actor.file.close()
             self._actor.socket.close()
