@@ -382,7 +382,15 @@ uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
 std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   const Args args = batch.ArgsOf(request);
   const uint64_t text_bytes = request.is_exec() ? batch.session().multi.bytes() : TextBytes(args);
-  if (const std::optional<Step> step = ReserveGrowth(batch, request, text_bytes)) return step;
+  request.out_of_memory = false;
+  using Verdict = memory::Pressure::Verdict;
+  if (const Verdict verdict = pressure_->Admit(text_bytes); verdict != Verdict::kAdmit)
+      [[unlikely]] {
+    if (const auto step = WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait))
+      return step;
+  } else if (limit_bytes() != 0) {
+    if (const auto step = ReserveGrowth(batch, request)) return step;
+  }
   if (IsPlainWrite(*request.command, args, text_bytes)) {
     batch.pass.room.unapplied += text_bytes;
     return std::nullopt;
@@ -436,15 +444,8 @@ std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
-// The part of Reserve that enforces maxmemory and heeds memory pressure.
-inline std::optional<Step> MemoryLimiter::ReserveGrowth(Batch& batch, Request& request,
-                                                        uint64_t text_bytes) {
-  using Verdict = memory::Pressure::Verdict;
-  request.out_of_memory = false;
-  const Verdict verdict = pressure_->Admit(text_bytes);
-  if (verdict != Verdict::kAdmit) [[unlikely]]
-    return WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait);
-  if (limit_bytes() == 0) return std::nullopt;
+// The part of Reserve that enforces maxmemory.
+std::optional<Step> MemoryLimiter::ReserveGrowth(Batch& batch, Request& request) {
   if (databases_.OverQuota() && GrowsProtected(batch, request)) [[unlikely]]
     return WaitOrRefuse(batch, request, /*waits=*/false);
   if (batch.pass.reservation.incomplete && batch.has_pending_writes()) return Step::kEndPass;

@@ -219,7 +219,7 @@ class MemoryLimiter {
     bool depends_on_keys = false;
   };
 
-  std::optional<Step> ReserveGrowth(Batch& batch, Request& request, uint64_t text_bytes);
+  std::optional<Step> ReserveGrowth(Batch& batch, Request& request);
   Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
   Growth EstimateQueue(const QueuedCommands& queue, bool read_keys) const;
   uint64_t GrowthNow(const commands::Command& command, commands::Args args, int db_index) const;

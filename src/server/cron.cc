@@ -34,8 +34,8 @@ void Cron::Tick() {
   parts_.monitoring.stall_watch.Tick(parts_.clock->WallMs() / 1000);
   if (const uint64_t limit = parts_.path.memory.limit_bytes(); limit != 0)
     parts_.path.memory.budget().Measure(limit);
-  parts_.path.memory.databases().Measure();
   const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
+  parts_.path.memory.databases().Tick(now_ms);
   parts_.dispatcher.EndPauseInTime(now_ms);
   if (!parts_.dispatcher.paused()) parts_.path.blocked.ResumeAfterPause();
   if (!parts_.path.admission.ServesAll())

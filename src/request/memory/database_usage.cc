@@ -8,8 +8,12 @@ namespace kiwi::memory {
 
 using keyspace::KeyspaceOptions;
 
-void DatabaseUsage::Measure() {
+void DatabaseUsage::Tick(int64_t now_ms) {
+  constexpr int64_t kReportMs = 1000;
+  const keyspace::DatabaseSet evictable{keyspace_.Get(&KeyspaceOptions::maxmemory_evict_databases)};
   MutexLock lock(mu_);
+  if (evictable.all() && now_ms < due_ms_) return;
+  due_ms_ = now_ms + kReportMs;
   bytes_by_db_.clear();
   if (const uint64_t bytes = keyspace_.index_bytes(); bytes != 0) bytes_by_db_[0] = bytes;
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {

@@ -26,7 +26,8 @@ class DatabaseUsage {
   explicit DatabaseUsage(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
 
   // Updates the figures, but keeps those of busy stripes. The caller must hold no stripe.
-  void Measure() KIWI_EXCLUDES(mu_);
+  // Unless a quota depends on them, that happens once a second. `now_ms` is monotonic.
+  void Tick(int64_t now_ms) KIWI_EXCLUDES(mu_);
   // Returns true if the protected databases exceed a quota that is less than maxmemory.
   bool OverQuota() const {
     const uint64_t bytes = protected_bytes_.load(std::memory_order_relaxed);
@@ -47,6 +48,7 @@ class DatabaseUsage {
   std::atomic<uint64_t> protected_bytes_{0};
 
   mutable Mutex mu_;
+  int64_t due_ms_ KIWI_GUARDED_BY(mu_) = 0;
   std::array<StripeBytes, keyspace::kStripeCount> stripes_ KIWI_GUARDED_BY(mu_);
   std::map<int, uint64_t> bytes_by_db_ KIWI_GUARDED_BY(mu_);
 };

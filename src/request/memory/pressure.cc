@@ -27,14 +27,9 @@ Pressure::Sampler Pressure::ContainerSampler() {
   return LimitBytes() == PhysicalBytes() ? Sampler() : ReadUsage;
 }
 
-Pressure::Verdict Pressure::Admit(uint64_t bytes) {
-  if (verdict_.load(std::memory_order_relaxed) == Verdict::kAdmit) Spend(bytes + kBytesPerWrite);
-  return verdict_.load(std::memory_order_relaxed);
-}
-
 void Pressure::Spend(uint64_t bytes) {
-  const auto cost = static_cast<int64_t>(bytes);
-  if (sample_ == nullptr || credit_.fetch_sub(cost, std::memory_order_relaxed) > cost) return;
+  const auto cost = static_cast<int64_t>(bytes + kBytesPerWrite);
+  if (credit_.fetch_sub(cost, std::memory_order_relaxed) > cost) return;
   MutexLock lock(mu_);
   if (credit_.load(std::memory_order_relaxed) <= 0) Sample();
   Publish();

@@ -52,7 +52,11 @@ class Pressure {
   Pressure(Sampler sample, Clock* clock) : sample_(std::move(sample)), clock_(*clock) {}
 
   // Call before admitting a write with `bytes` of arguments. Samples the usage every few megabytes.
-  Verdict Admit(uint64_t bytes) KIWI_EXCLUDES(mu_);
+  Verdict Admit(uint64_t bytes) KIWI_EXCLUDES(mu_) {
+    if (sample_ != nullptr && verdict_.load(std::memory_order_relaxed) == Verdict::kAdmit)
+      Spend(bytes);
+    return verdict_.load(std::memory_order_relaxed);
+  }
   // Samples the usage, and returns the report for the other members. Call it ten times a second.
   Report Tick(const Relief& relief) KIWI_EXCLUDES(mu_);
   // A report holds until the next one from that member, and for at most a second.
