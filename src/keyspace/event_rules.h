@@ -62,7 +62,7 @@ struct EventLoss {
   static auto Fields(auto& l) { return std::tie(l.count, l.reason); }
 
   uint64_t count = 0;
-  Reason reason = Reason::kMemory;  // Of the latest loss.
+  Reason reason = Reason::kMemory;  // Why the latest events were lost.
 };
 
 // These return the highest number of entries that one consumer group has not acknowledged. The

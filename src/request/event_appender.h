@@ -57,7 +57,7 @@ class EventAppender final : private keyspace::EventListener {
   // A record's changes to the stream of one rule.
   struct Pending {
     std::deque<Event> events;
-    uint64_t bytes = 0;    // Of `events`.
+    uint64_t bytes = 0;    // The total size of `events`.
     uint64_t trimmed = 0;  // Earlier events, which were dropped.
     // The stream's counters from before the record, if that may delete the stream.
     uint64_t entries_added = 0;
