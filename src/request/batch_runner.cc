@@ -352,7 +352,6 @@ std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& reques
   // Before the upload begins, end the pass so that earlier requests are applied and answered.
   if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
   large->keeps_input = path_.recorder.monitored();
-  large->reserves_once = path_.memory.evictor().enabled();
   batch.large_args = std::move(large);
   batch.large_request = batch.pass.next;
   return batch.Park(Upload::Begin(path_.node, path_.memory.budget(), batch));

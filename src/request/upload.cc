@@ -15,6 +15,7 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/spec.h"
 #include "keyspace/change.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/command_kind.h"
@@ -25,12 +26,19 @@ namespace {
 
 using keyspace::Uploads;
 
-void AddPiece(Context& ctx) {
-  Uploads::Piece piece{.id = ctx.args[1], .bytes = ctx.args[4]};
-  if (!ParseUint64(ctx.args[2], &piece.size) || !ParseUint64(ctx.args[3], &piece.offset)) {
-    return ctx.reply.Error(kNotInteger);
+constexpr int kArgsPerPiece = 4;
+
+// Replies with the number of bytes that the last piece's upload holds.
+void AddPieces(Context& ctx) {
+  if (ctx.args.size() % kArgsPerPiece != 1) return ctx.reply.Error(kSyntaxError);
+  uint64_t held = 0;
+  for (Args rest = ctx.args.subspan(1); !rest.empty(); rest = rest.subspan(kArgsPerPiece)) {
+    Uploads::Piece piece{.id = rest[0], .bytes = rest[3]};
+    if (!ParseUint64(rest[1], &piece.size) || !ParseUint64(rest[2], &piece.offset))
+      return ctx.reply.Error(kNotInteger);
+    held = ctx.keyspace.uploads().Append(piece, ctx.now_ms());
   }
-  ctx.reply.Integer(static_cast<int64_t>(ctx.keyspace.uploads().Append(piece, ctx.now_ms())));
+  ctx.reply.Integer(static_cast<int64_t>(held));
 }
 
 void DropUpload(Context& ctx) { ctx.reply.Integer(ctx.keyspace.uploads().Drop(ctx.args[1])); }
@@ -99,8 +107,8 @@ void RunWithUploads(Context& ctx) {
 constexpr uint32_t kFlags = kWrite | kInternal;
 
 constexpr CommandSpec kUploadCommands[] = {
-    Spec(kUploadCommand, AddPiece, 5, kFlags, {.keys = {1, 1, 1}},
-         {"", "7.0.0", "O(N) where N is the size of the piece", "Adds a piece to an upload."}),
+    Spec(kUploadCommand, AddPieces, -5, kFlags, {.keys = {1, -1, kArgsPerPiece}},
+         {"", "7.0.0", "O(N) where N is the size of the pieces", "Adds pieces to uploads."}),
     Spec(kDropUploadCommand, DropUpload, 2, kFlags, {.keys = {1, 1, 1}},
          {"", "7.0.0", "O(1)", "Drops an upload whose command will not come."}),
     Spec(kWithUploadsCommand, RunWithUploads, -5, kFlags, {.find_keys = FindUploadedKeys},
@@ -147,6 +155,7 @@ std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, comma
 namespace {
 
 constexpr size_t kPieceBytes = size_t{256} << 10;
+constexpr size_t kOpeningBytes = 1;  // An empty piece would be ignored.
 constexpr int kPiecesInFlightMax = 4;
 // The maximum number of retries per upload. Retries are needed because a leader change can lose
 // pieces.
@@ -159,6 +168,7 @@ Upload::Upload(raft::Node& node, MemoryBudget& budget, Batch& batch)
       budget_(budget),
       batch_(batch),
       args_(*batch.large_args),
+      opens_all_(node.feature_level() >= keyspace::kLevelOfVersion12),
       repeats_left_(kRepeatsMax) {}
 
 runtime::Future<Status> Upload::Begin(raft::Node& node, MemoryBudget& budget, Batch& batch) {
@@ -206,13 +216,13 @@ bool Upload::TakeNext(Piece* piece) {
   if (next_ == args_.arguments[argument_].bytes.size()) {
     if (in_flight_ > 0 || argument_ + 1 == args_.arguments.size()) return false;
     ++argument_;
-    next_ = held_ = 0;
+    next_ = held_ = opens_all_ ? kOpeningBytes : 0;
     given_back_ = 0;
   }
   const uint64_t size = args_.arguments[argument_].bytes.size();
   const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
   uint64_t growth = next_ == 0 ? batch_.pass.reservation.growth : 0;
-  if (!args_.reserves_once) growth = std::min(growth, size);
+  if (!opens_all_) growth = std::min(growth, size);
   batch_.pass.reservation.growth -= growth;
   *piece = {
       .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
@@ -220,13 +230,18 @@ bool Upload::TakeNext(Piece* piece) {
 }
 
 void Upload::Propose(const Piece& piece) {
-  const LargeArgs::Argument& argument = args_.arguments[piece.argument];
-  const std::string_view bytes = argument.bytes.substr(piece.begin, piece.end - piece.begin);
-  InternalWrite::ProposeBulk(
-      node_, batch_.priority(), piece.growth,
-      {std::string(commands::kUploadCommand), argument.id, std::to_string(argument.bytes.size()),
-       std::to_string(piece.begin), std::string(bytes)},
-      [this, piece](const WriteResult& result) { OnReply(piece, result); });
+  std::vector<std::string> call = {std::string(commands::kUploadCommand)};
+  const auto add = [&call](const LargeArgs::Argument& argument, uint64_t begin, uint64_t end) {
+    call.insert(call.end(),
+                {argument.id, std::to_string(argument.bytes.size()), std::to_string(begin)});
+    call.emplace_back(argument.bytes.substr(begin, end - begin));
+  };
+  if (opens_all_ && piece.begin == 0) {
+    for (size_t i = 1; i < args_.arguments.size(); ++i) add(args_.arguments[i], 0, kOpeningBytes);
+  }
+  add(args_.arguments[piece.argument], piece.begin, piece.end);
+  InternalWrite::ProposeBulk(node_, batch_.priority(), piece.growth, std::move(call),
+                             [this, piece](const WriteResult& result) { OnReply(piece, result); });
   node_.WakeLog();
 }
 
@@ -248,7 +263,11 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   }
   const uint64_t held = result->count;
   if (held > held_) {
-    if (held_ == 0) ReleaseMemory(args_.arguments[piece.argument].bytes.size());
+    if (held_ == 0) {
+      const size_t opened_end = opens_all_ ? args_.arguments.size() : piece.argument + 1;
+      for (size_t i = piece.argument; i < opened_end; ++i)
+        ReleaseMemory(args_.arguments[i].bytes.size());
+    }
     held_ = held;
     GiveBackInput();
   }

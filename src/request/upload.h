@@ -25,7 +25,7 @@ namespace kiwi::commands {
 // (keyspace/uploads.h). Other writes can run between the pieces, and no node has to hold a large
 // entry. docs/formats.md describes the commands.
 
-inline constexpr std::string_view kUploadCommand = "_upload";           // id size offset bytes
+inline constexpr std::string_view kUploadCommand = "_upload";           // (id size offset bytes)...
 inline constexpr std::string_view kDropUploadCommand = "_upload-drop";  // id
 // The arguments are: count (position id)... command. Each (position id) pair stands for an uploaded
 // argument, which is left empty in `command`.
@@ -56,9 +56,6 @@ struct LargeArgs {
   // If false, most memory pages of each argument are freed as they are uploaded, and read as zeros
   // from then on.
   bool keeps_input = false;
-  // If true, the first piece asks the leader for all of the command's memory. A leader that evicts
-  // lets writes wait for memory, and begun uploads must not wait for each other.
-  bool reserves_once = false;
 };
 
 // Sends the large arguments of one request through the log. It uses the parked batch's input and
@@ -99,6 +96,9 @@ class Upload {
   MemoryBudget& budget_;
   Batch& batch_;
   LargeArgs& args_;
+  // The first piece also opens the other arguments, so that all of the command's memory is granted
+  // and counted at once, and begun uploads never wait for each other. Version 0.11 cannot do that.
+  const bool opens_all_;
   const runtime::Future<Status> done_;
 
   Mutex mu_;

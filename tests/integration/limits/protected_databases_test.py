@@ -61,12 +61,12 @@ def memory(node, field):
     return int(info(node, "memory").get(field, 0))
 
 
-def burst(cluster, db, count, size):
-    """Completes `count` SETs at the same time, through all nodes. Returns the first words of their replies."""
+def burst(cluster, db, count, size, keys=1):
+    """Completes `count` MSETs at the same time, through all nodes. Returns the first words of their replies."""
     clients = [cluster.servers[i % 3].client() for i in range(count)]
     for i, client in enumerate(clients):
         ok(client.command("SELECT", db))
-        client.send(encode("SET", f"burst:{i}", b"x" * size)[:-1])
+        client.send(encode("MSET", *(arg for key in range(keys) for arg in (f"burst:{i}:{key}", b"x" * size)))[:-1])
     leader = cluster.leader()
     ok(leader.command("FAULT.INJECT", "delay", 50, "from", leader.id))
     for client in clients:
@@ -84,6 +84,15 @@ def test_a_burst_through_all_nodes_keeps_to_maxmemory(start_cluster, limit, size
     cluster = start_cluster(STEADY | FAULTS | PROTECTING | {"maxmemory": limit})
     assert burst(cluster, 0, 3 * limit // size, size) == {"OK", "OOM"}
     assert 0.7 * limit < len(cluster.leader().command("KEYS", "burst:*")) * size < 1.15 * limit
+
+
+@pytest.mark.suite("limits")
+def test_a_burst_of_commands_with_several_uploads_keeps_to_maxmemory(start_cluster):
+    limit, size = 48 << 20, 2_200_000
+    cluster = start_cluster(STEADY | FAULTS | PROTECTING | {"maxmemory": limit})
+    assert burst(cluster, 0, 18, size, keys=4) == {"OK", "OOM"}
+    keys = cluster.leader().command("KEYS", "burst:*")
+    assert len(keys) * size < 1.25 * limit and set(cluster.leader().command("MGET", *keys)) == {b"x" * size}
 
 
 @each_burst
