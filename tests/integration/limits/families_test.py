@@ -233,6 +233,16 @@ def test_a_node_survives(family, options, nodes, share, chance):
             cluster.wait_serving(DEADLINE_SECONDS)
 
 
+@contextlib.contextmanager
+def contained_node():
+    with memory_cgroups(1, LIMIT_BYTES) as groups, contextlib.closing(Cluster({}, 1)) as cluster:
+        node = cluster.servers[0]
+        node.launcher = groups[0].launcher()
+        cluster.start()
+        with step("the scripts", cluster, groups):
+            yield node
+
+
 # Holds ARGV[1] megabytes in its heap, and stores them.
 GREEDY = """local held = {}
     for i = 1, 10 * ARGV[1] do held[i] = string.rep('x', 1e5 + i) redis.call('RPUSH', KEYS[1], held[i]) end
@@ -245,16 +255,22 @@ GREEDY = """local held = {}
 def test_modest_scripts_turn_greedy(clients, free_megabytes, chance):
     """`free_megabytes` are left below the point at which writes stop. The scripts differ, so none predicts another."""
     scripts = [f"local {'a' * (1 + i)} {GREEDY}" for i in range(clients)]
-    with memory_cgroups(1, LIMIT_BYTES) as groups, contextlib.closing(Cluster({}, 1)) as cluster:
-        node = cluster.servers[0]
-        node.launcher = groups[0].launcher()
-        cluster.start()
-        with step("the scripts", cluster, groups), node.client() as client:
-            insist(node, [call("EVAL", script, 1, "k", 0) for script in scripts * 3])
-            count = 0
-            while client.command("SET", count, chance.randbytes(MB // 8)) == "OK":
-                count += 1
-            client.command("DEL", *range(8 * free_megabytes))
-            insist(node, [call("SET served 1")])
-            send_all(node, [[call("EVAL", script, 1, f"k{i}", 15)] for i, script in enumerate(scripts)], False)
-            assert client.command("KEYS", "k*"), "no script has run"
+    with contained_node() as node, node.client() as client:
+        insist(node, [call("EVAL", script, 1, "k", 0) for script in scripts * 3])
+        count = 0
+        while client.command("SET", count, chance.randbytes(MB // 8)) == "OK":
+            count += 1
+        client.command("DEL", *range(8 * free_megabytes))
+        insist(node, [call("SET served 1")])
+        send_all(node, [[call("EVAL", script, 1, f"k{i}", 15)] for i, script in enumerate(scripts)], False)
+        assert client.command("KEYS", "k*"), "no script has run"
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+def test_a_pipeline_of_scripts_that_create_many_small_streams():
+    script = "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1] .. i, '*', 'a', 'b') end"
+    with contained_node() as node, node.client() as client:
+        insist(node, [call("EVAL", script, 1, "modest", 1)] * 3)
+        replies = client.pipeline([("EVAL", script, 1, f"{i}:", 50_000) for i in range(30)])
+        assert replies[0] is None and replies[-1].startswith(("BUSY", "OOM"))
