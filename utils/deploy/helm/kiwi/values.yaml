@@ -1,5 +1,15 @@
 # docs/guides/kubernetes.md explains these values.
 
+# A parent chart may set `enabled` for its `condition`. This chart reads imageRegistry, imagePullSecrets and
+# defaultStorageClass (or storageClass) from the global values.
+global: {}
+
+# The objects are named RELEASE-kiwi. These values replace "kiwi" or the whole name. A release cannot change them.
+nameOverride: ""
+fullnameOverride: ""
+# Labels of all objects and pods.
+commonLabels: {}
+
 # 1 for a single node, or at least 3 for a cluster. A release cannot change between the two.
 replicas: 3
 
@@ -14,6 +24,8 @@ image:
   repository: kiwi
   # Empty: the chart's appVersion.
   tag: ""
+  # Such as sha256:0123..., which replaces the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -21,6 +33,17 @@ image:
 config: {}
 # Further arguments of the server.
 extraArgs: []
+# Further variables and volumes of the servers, and of the pods that write or read backups, as in a pod's spec.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# The pods get no API token for this account. The setup job has its own, NAME-setup, which also gets the annotations.
+serviceAccount:
+  create: true
+  # Empty: the name of the other objects, or "default" without create.
+  name: ""
+  annotations: {}
 
 # A Secret with the keys password, raft-secret and metrics-token; raft-secret needs 32 characters.
 # Empty: the chart creates one with random values.
@@ -42,7 +65,9 @@ encryption:
 
 # A cache ignores these values.
 persistence:
-  size: 10Gi
+  # Empty: fits the memory limit at installation, and is at least 10Gi. Kubernetes refuses a change. So with a tool that
+  # only renders the chart, such as Argo CD, set the present size here before you change the limit.
+  size: ""
   # Empty: the default class.
   storageClass: ""
 
@@ -67,10 +92,14 @@ networkPolicy:
 antiAffinity: required
 topologyKey: kubernetes.io/hostname
 topologySpreadConstraints: []
+# Applies to the servers in addition to antiAffinity. Its nodeAffinity applies to all pods.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# Annotations and labels of the servers' pods.
 podAnnotations: {}
+podLabels: {}
 
 # The security contexts of all pods and of their containers. OpenShift assigns the user and the group itself, so set
 # runAsUser, runAsGroup and fsGroup to null there.
@@ -101,6 +130,16 @@ serviceMonitor:
   interval: 15s
   labels: {}
 
+# The alerts and the dashboards cover all clusters that Prometheus scrapes, so enable them in one release only.
+prometheusRule:
+  enabled: false
+  labels: {}
+# ConfigMaps with the label grafana_dashboard, which Grafana's sidecar loads.
+dashboards:
+  enabled: false
+  labels: {}
+  annotations: {}
+
 # Keeps the backups under URL/backup and the archive under URL/archive, instead of in claims. backup.size and
 # archive.size then give the size of a temporary volume, which must hold one backup of all shards.
 # Before you move a running archive to a bucket, stop the archiver and run RAFT.ARCHIVE FORGET on each shard.
@@ -110,6 +149,8 @@ s3:
   # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or with an AWS credentials file in the key
   # "credentials". Only the file can change without a restart.
   existingSecret: ""
+  # Instead of keys: a role that the pods assume with a web identity token. It must trust both service accounts.
+  roleArn: ""
   region: ""
   # Empty: Amazon S3.
   endpoint: ""

@@ -1,26 +1,3 @@
-{{/* The kiwi-ctl command line that reaches the release. */}}
-{{- define "kiwi.ctl" -}}
-kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 {{ include "kiwi.loginFlags" . }}
-{{- end }}
-
-{{/* This shell function runs kiwi-ctl with the credentials of a node. */}}
-{{- define "kiwi.ctlFunction" -}}
-ctl() {
-  KIWI_RAFT_SECRET_FILE=/etc/kiwi/secrets/raft-secret {{ include "kiwi.ctl" (set (pick . "Values" "Release") "AsNode" true) }} "$@"
-}
-{{- end }}
-
-{{- define "kiwi.loginFlags" -}}
---password-file=/etc/kiwi/secrets/password
-{{- if .Values.tls.existingSecret }} --tls --cacert=/etc/kiwi/tls/ca.crt
-{{- if or .Values.tls.authClients .AsNode }} --cert=/etc/kiwi/tls/tls.crt --key=/etc/kiwi/tls/tls.key{{ end }}
-{{- end }}
-{{- end }}
-
-{{- define "kiwi.keyFlag" -}}
-{{ if .Values.encryption.existingSecret }} --key-file=/etc/kiwi/encryption/keys{{ end }}
-{{- end }}
-
 {{/* Prints the folder or the URL that holds the backups or the archive. The argument is (list root name). */}}
 {{- define "kiwi.location" -}}
 {{ with (first .).Values.s3.url }}{{ trimSuffix "/" . }}/{{ last $ }}{{ else }}/backups{{ end }}
@@ -28,11 +5,19 @@ ctl() {
 
 {{/* Prints the variables with which kiwi-ctl reaches the bucket. The argument is the value s3. */}}
 {{- define "kiwi.bucketEnv" -}}
+{{- if .existingSecret }}
 - {name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/kiwi/s3/credentials}
 {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
 - name: {{ . }}
   valueFrom:
-    secretKeyRef: {name: {{ required "s3.url needs s3.existingSecret" $.existingSecret | quote }}, key: {{ . }}, optional: true}
+    secretKeyRef: {name: {{ $.existingSecret | quote }}, key: {{ . }}, optional: true}
+{{- end }}
+{{- else if .caKey }}
+{{- fail "s3.caKey needs s3.existingSecret" }}
+{{- end }}
+{{- with .roleArn }}
+- {name: AWS_ROLE_ARN, value: {{ quote . }}}
+- {name: AWS_WEB_IDENTITY_TOKEN_FILE, value: /etc/kiwi/s3-identity/token}
 {{- end }}
 {{- with .region }}
 - {name: AWS_REGION, value: {{ quote . }}}
@@ -49,7 +34,9 @@ ctl() {
   resources, env  those of the container;
   asNode          the pod gets the credentials of a node;
   claim           "backup" or "archive": the pod gets that claim in /backups, and the master keys. With a bucket,
-                  it gets the credentials instead, and a temporary volume of the claim's size;
+                  it gets the credentials instead, and a temporary volume of the claim's size. It also gets extraEnv
+                  and the extra volumes;
+  hook            the pod runs before an upgrade, when the chart's service account may not exist yet;
   record          the name of a Secret that may not exist yet. The pod gets it, the credentials of a node, and the
                   service account that may create it. It cannot write to the claim.
 Only a pod with a record gets an emptyDir, because kubectl drain refuses to evict such pods. */}}
@@ -59,27 +46,33 @@ Only a pod with a record gets an emptyDir, because kubectl drain refuses to evic
 {{- $asNode := or .asNode .record -}}
 {{- $bucket := and .claim $values.s3.url -}}
 {{- $keys := and .claim $values.encryption.existingSecret -}}
+{{- $certificate := or $values.tls.authClients $asNode -}}
+{{- if and $bucket (not (or $values.s3.existingSecret $values.s3.roleArn ($values.serviceAccount).annotations ($values.serviceAccount).name $values.extraEnv)) }}
+{{- fail "s3.url needs credentials: set s3.existingSecret or s3.roleArn" }}
+{{- end -}}
 metadata:
   labels:
-    {{- include "kiwi.labels" .root | nindent 4 }}
+    {{- merge (include "kiwi.selectorLabels" .root | fromYaml) ($values.commonLabels | default dict) | toYaml | nindent 4 }}
     app.kubernetes.io/component: {{ .name }}
 spec:
   automountServiceAccountToken: {{ not (empty .record) }}
   {{- if .record }}
   serviceAccountName: {{ $release }}-setup
+  {{- else if not (and .hook ($values.serviceAccount).create) }}
+  serviceAccountName: {{ include "kiwi.serviceAccountName" .root }}
   {{- end }}
   {{- include "kiwi.podBasics" .root | nindent 2 }}
   restartPolicy: {{ ternary "Always" "Never" (has .name (list "archive" "create")) }}
+  {{- $affinity := pick ($values.affinity | default dict) "nodeAffinity" }}
   {{- if and .record (eq (toString .claim) "archive") $values.archive.enabled (not $bucket) }}
-  # The claim can be mounted on one machine only.
+  {{- /* The claim can be mounted on one machine only. */}}
+  {{- $archiver := set (include "kiwi.selectorLabels" .root | fromYaml) "app.kubernetes.io/component" "archive" }}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $archiver) }}
+  {{- $affinity = set $affinity "podAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+  {{- end }}
+  {{- with $affinity }}
   affinity:
-    podAffinity:
-      requiredDuringSchedulingIgnoredDuringExecution:
-        - topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels:
-              {{- include "kiwi.labels" .root | nindent 14 }}
-              app.kubernetes.io/component: archive
+    {{- toYaml . | nindent 4 }}
   {{- end }}
   containers:
     - name: {{ .name }}
@@ -89,11 +82,17 @@ spec:
         - -ec
         - |
           {{- .script | nindent 10 }}
-      {{- $env := .env | default list }}
-      {{- if $bucket }}{{ $env = concat $env (include "kiwi.bucketEnv" $values.s3 | fromYamlArray) }}{{ end }}
-      {{- with $env }}
-      env: {{ toJson . }}
-      {{- end }}
+      env:
+        {{- include "kiwi.ctlEnv" (dict "root" .root "host" (include "kiwi.clientHost" .root) "certificate" $certificate "keys" $keys) | nindent 8 }}
+        {{- if $asNode }}
+        - {name: KIWI_RAFT_SECRET_FILE, value: /etc/kiwi/secrets/raft-secret}
+        {{- end }}
+        {{- if $bucket }}
+        {{- include "kiwi.bucketEnv" $values.s3 | trim | nindent 8 }}
+        {{- end }}
+        {{- with concat (.env | default list) (and .claim $values.extraEnv | default list) }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       resources:
         {{- .resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toYaml | nindent 8 }}
       volumeMounts:
@@ -108,14 +107,25 @@ spec:
         - {name: record, mountPath: /etc/kiwi/record, readOnly: true}
         {{- end }}
         {{- if $bucket }}
+        {{- if $values.s3.existingSecret }}
         - {name: s3, mountPath: /etc/kiwi/s3, readOnly: true}
+        {{- end }}
+        {{- if $values.s3.roleArn }}
+        - {name: s3-identity, mountPath: /etc/kiwi/s3-identity, readOnly: true}
+        {{- end }}
         {{- else if .claim }}
         - {name: backups, mountPath: /backups, readOnly: {{ not (empty .record) }}}
         {{- end }}
         {{- if $keys }}
         - {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
         {{- end }}
+        {{- with and .claim $values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumes:
+    {{- with and .claim $values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     - name: secrets
       secret:
         secretName: {{ include "kiwi.secretName" .root }}
@@ -130,7 +140,7 @@ spec:
       secret:
         secretName: {{ $values.tls.existingSecret }}
         defaultMode: 0440
-        {{- if not (or $values.tls.authClients $asNode) }}
+        {{- if not $certificate }}
         items:
           - {key: ca.crt, path: ca.crt}
         {{- end }}
@@ -142,14 +152,23 @@ spec:
       secret: {secretName: {{ . }}, defaultMode: 0440, optional: true}
     {{- end }}
     {{- if $bucket }}
+    {{- with $values.s3.existingSecret }}
     - name: s3
-      secret: {secretName: {{ $values.s3.existingSecret }}, defaultMode: 0440}
+      secret: {secretName: {{ . }}, defaultMode: 0440}
+    {{- end }}
+    {{- if $values.s3.roleArn }}
+    # The API server accepts no token with this audience.
+    - name: s3-identity
+      projected:
+        sources:
+          - serviceAccountToken: {audience: sts.amazonaws.com, path: token}
+    {{- end }}
     {{- if not .record }}
     - name: scratch
       ephemeral:
         volumeClaimTemplate:
           spec:
-            {{- include "kiwi.claimSpec" (get $values .claim) | nindent 12 }}
+            {{- include "kiwi.claimSpec" (list .root (get $values .claim) dict) | nindent 12 }}
     {{- end }}
     {{- else if .claim }}
     - name: backups
@@ -169,7 +188,7 @@ prefix={{ include "kiwi.location" (list . "backup") }}/{{ include "kiwi.name" . 
 {{- if not .Values.s3.url }}
 find /backups -maxdepth 1 -path "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
 {{- end }}
-{{ include "kiwi.ctl" . }} backup{{ include "kiwi.keyFlag" . }} "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
+kiwi-ctl backup "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
 {{- if not .Values.s3.url }}
 ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -vr
 {{- end }}
@@ -178,14 +197,13 @@ ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm 
 {{/* One archiver follows all shards. The script names at most three pods of the first shard, so that scaling does not
 change it. */}}
 {{- define "kiwi.archiveScript" -}}
-{{- $shard := set (pick . "Values" "Release") "Ordinal" 1 -}}
 {{- if .Values.s3.url -}}
 # The volume outlives a killed container, and may hold its unfinished backup.
 rm -rf /tmp/kiwi-*
 {{ end -}}
-exec kiwi-ctl {{ include "kiwi.loginFlags" . }}
-{{- range until (min 3 .Values.replicas | int) }} --node={{ include "kiwi.shardName" $shard }}-{{ . }}.{{ include "kiwi.nodesDomain" $shard }}:6379{{ end }} \
-  archive{{ include "kiwi.keyFlag" . }}{{ range .Values.archive.args }} {{ squote . }}{{ end }} {{ include "kiwi.location" (list . "archive") }}
+exec kiwi-ctl
+{{- range until (min 3 .Values.replicas | int) }} --node={{ include "kiwi.shardName" $ }}-{{ . }}.{{ include "kiwi.nodesDomain" $ }}:6379{{ end }} \
+  archive{{ range .Values.archive.args }} {{ squote . }}{{ end }} {{ include "kiwi.location" (list . "archive") }}
 {{- end }}
 
 {{/* Names the Secret by which the setup job knows that the bootstrap, or the recovery, has happened. The name must stay
@@ -200,9 +218,8 @@ the same across upgrades: without the Secret, the job could bootstrap a second c
 {{/* The script may run any number of times. The API server creates a Secret only once, so of two runs that both miss
 the record, one fails before it has delivered its own. A release that is to be recovered is not new, so it is never bootstrapped. */}}
 {{- define "kiwi.setupScript" -}}
-{{- $labels := set (include "kiwi.labels" . | fromYaml) "app.kubernetes.io/component" "record" -}}
+{{- $labels := set (merge (include "kiwi.selectorLabels" . | fromYaml) (.Values.commonLabels | default dict)) "app.kubernetes.io/component" "record" -}}
 {{ include "kiwi.podsFunction" . }}
-{{ include "kiwi.ctlFunction" . }}
 keep() {
   account=/var/run/secrets/kubernetes.io/serviceaccount
   printf '{"metadata": %s, "immutable": true, "data": {"record": "%s"}}' \
@@ -217,7 +234,7 @@ if [ ! -e $record ]; then
   {{- if .Values.recover.generation }}
   {{- include "kiwi.recoverScript" . | nindent 2 }}
   {{- else }}
-  ctl --timeout=600 create --record=$record --record-only $(pods 1)
+  kiwi-ctl --timeout=600 create --record=$record --record-only $(pods 1)
   {{- end }}
   keep $record
 fi
@@ -225,13 +242,13 @@ fi
 echo "This recovery has happened, and is not repeated:"
 cat $record
 {{- else }}
-ctl --timeout=600 create --record=$record $(pods 1)
+kiwi-ctl --timeout=600 create --record=$record $(pods 1)
 {{- end }}
 {{- if gt (int .Values.shards) 1 }}
 # Pods may be starting or restarting.
 for ordinal in $(seq 2 {{ int .Values.shards }}); do
   for attempt in $(seq 100); do
-    ctl shard add --no-rebalance $(pods "$ordinal") && continue 2
+    kiwi-ctl shard add --no-rebalance $(pods "$ordinal") && continue 2
     sleep 3
   done
   exit 1
@@ -251,10 +268,10 @@ done
 {{- if eq $recover.from "backup" }}
 backup={{ with $recover.backup }}{{ include "kiwi.location" (list $ "backup") }}/{{ . }}{{ else }}$(ls -td /backups/{{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
 {{- end }}
-ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
+kiwi-ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{- with $recover.shard }} --shard={{ int . }}{{ end }}
-{{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ include "kiwi.keyFlag" . }}{{ end }}
-{{- if eq $recover.from "archive" }}{{ include "kiwi.keyFlag" . }} --from={{ include "kiwi.location" (list . "archive") }}{{ with $recover.backup }}/{{ . }}{{ end }}
+{{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ end }}
+{{- if eq $recover.from "archive" }} --from={{ include "kiwi.location" (list . "archive") }}{{ with $recover.backup }}/{{ . }}{{ end }}
 {{- end }}
 {{- if eq $recover.from "empty" }} --empty{{ end }}
 {{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }
@@ -263,10 +280,9 @@ ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
 {{/* The script rests while a pod of the first shard is ready, so it does not bring back a shard that is being removed. */}}
 {{- define "kiwi.createScript" -}}
 {{ include "kiwi.podsFunction" . }}
-{{ include "kiwi.ctlFunction" . }}
 trap exit TERM
 while true; do
-  until ctl create --shards={{ int .Values.shards }} $(for ordinal in $(seq {{ int .Values.shards }}); do pods "$ordinal"; done); do
+  until kiwi-ctl create --shards={{ int .Values.shards }} $(for ordinal in $(seq {{ int .Values.shards }}); do pods "$ordinal"; done); do
     sleep 3
   done
   while sleep 3 && timeout 5 bash -c "</dev/tcp/{{ include "kiwi.clientHost" . }}/6379" 2>/dev/null; do :; done

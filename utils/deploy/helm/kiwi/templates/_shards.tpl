@@ -52,7 +52,7 @@ It names each pod of a shard, because some may not be members. */}}
 {{ include "kiwi.podsFunction" . }}
 for ordinal in $(seq "${SHARDS_BEFORE:-0}" -1 {{ add1 .Values.shards }}); do
   for pod in $(pods "$ordinal"); do
-    {{ include "kiwi.ctl" . }} shard remove --yes --at="$pod"
+    kiwi-ctl shard remove --yes --at="$pod"
   done
 done
 {{- end }}

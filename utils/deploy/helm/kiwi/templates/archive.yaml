@@ -13,7 +13,7 @@ spec:
   strategy: {type: Recreate}
   selector:
     matchLabels:
-      {{- include "kiwi.labels" . | nindent 6 }}
+      {{- include "kiwi.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: archive
   template:
     {{- $script := include "kiwi.archiveScript" . }}

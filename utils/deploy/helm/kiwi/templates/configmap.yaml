@@ -1,6 +1,8 @@
 {{- include "kiwi.checkScaling" . -}}
 {{- include "kiwi.checkShards" . -}}
 {{- include "kiwi.checkCache" . -}}
+{{- include "kiwi.checkName" . -}}
+{{- if eq (toString .Values.enabled) "false" }}{{ fail (printf "enabled=false needs a parent chart that lists this one with `condition: %s.enabled`" .Chart.Name) }}{{ end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

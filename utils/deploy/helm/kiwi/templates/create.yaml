@@ -12,7 +12,7 @@ spec:
   strategy: {type: Recreate}
   selector:
     matchLabels:
-      {{- include "kiwi.labels" . | nindent 6 }}
+      {{- include "kiwi.selectorLabels" . | nindent 6 }}
       app.kubernetes.io/component: create
   template:
     {{- $script := include "kiwi.createScript" . }}

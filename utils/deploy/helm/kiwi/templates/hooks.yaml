@@ -17,5 +17,5 @@ spec:
   backoffLimit: 2
   template:
     {{- $script := include "kiwi.removeShardsScript" . }}
-    {{- include "kiwi.jobPod" (dict "root" . "name" "remove-shards" "script" $script "env" (list $before)) | nindent 4 }}
+    {{- include "kiwi.jobPod" (dict "root" . "name" "remove-shards" "hook" true "script" $script "env" (list $before)) | nindent 4 }}
 {{- end }}

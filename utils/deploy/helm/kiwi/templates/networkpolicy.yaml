@@ -17,7 +17,7 @@ spec:
       from:
         - podSelector:
             matchLabels:
-              {{- include "kiwi.labels" . | nindent 14 }}
+              {{- include "kiwi.selectorLabels" . | nindent 14 }}
     - ports: [{port: 6379}]
       from: {{ toJson .Values.networkPolicy.clients }}
     {{- with .Values.networkPolicy.monitors }}

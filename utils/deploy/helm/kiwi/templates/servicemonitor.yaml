@@ -5,10 +5,7 @@ metadata:
   name: {{ include "kiwi.shardName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "kiwi.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "kiwi.labelsWith" (list . .Values.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -27,7 +24,7 @@ spec:
       {{- end }}
       relabelings:
         # The alerts expect one job for each cluster, whose name begins with kiwi.
-        - {targetLabel: job, replacement: kiwi/{{ .Release.Namespace }}/{{ .Release.Name }}{{ include "kiwi.shardSuffix" . }}}
+        - {targetLabel: job, replacement: kiwi/{{ .Release.Namespace }}/{{ .Release.Name }}{{ if ne .Chart.Name "kiwi" }}/{{ .Chart.Name }}{{ end }}{{ include "kiwi.shardSuffix" . }}}
         # A pod's address changes, but its name stays.
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 {{- end }}

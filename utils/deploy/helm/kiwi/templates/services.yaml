@@ -29,7 +29,7 @@ metadata:
   name: {{ include "kiwi.shardName" . }}-nodes
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "kiwi.serverLabels" . | nindent 4 }}
+    {{- include "kiwi.labelsWith" (list . (include "kiwi.serverLabels" . | fromYaml)) | nindent 4 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

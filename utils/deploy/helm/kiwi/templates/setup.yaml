@@ -42,6 +42,10 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 # The job can add its record, but can neither read, change nor delete a Secret through the API.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -22,7 +22,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kiwi.serverLabels" . | nindent 8 }}
+        {{- merge (include "kiwi.serverLabels" . | fromYaml) (.Values.podLabels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
       annotations:
         # The configuration is part of the pod. From a ConfigMap, a mistake would reach all pods at their next start.
         kiwi.conf: |
@@ -31,28 +31,14 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      serviceAccountName: {{ include "kiwi.serviceAccountName" . }}
       automountServiceAccountToken: false
       {{- include "kiwi.podBasics" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
       {{- end }}
       affinity:
-        podAntiAffinity:
-          {{- if eq .Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: {{ .Values.topologyKey }}
-              labelSelector:
-                matchLabels:
-                  {{- include "kiwi.serverLabels" . | nindent 18 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: {{ .Values.topologyKey }}
-                labelSelector:
-                  matchLabels:
-                    {{- include "kiwi.serverLabels" . | nindent 20 }}
-          {{- end }}
+        {{- include "kiwi.serverAffinity" . | nindent 8 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
         {{- toYaml . | nindent 8 }}
@@ -84,6 +70,10 @@ spec:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
             {{- end }}
             {{- end }}
+            {{- include "kiwi.ctlEnv" (dict "root" . "host" "$(KIWI_RAFT_ANNOUNCE_HOST)" "certificate" true "keys" .Values.encryption.existingSecret) | nindent 12 }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: raft, containerPort: 16379}
@@ -114,7 +104,13 @@ spec:
             {{- if .Values.users.existingSecret }}
             - {name: users, mountPath: /etc/kiwi/users, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: config
           downwardAPI:
             items:
@@ -147,7 +143,7 @@ spec:
     - metadata:
         name: data
       spec:
-        {{- include "kiwi.claimSpec" .Values.persistence | nindent 8 }}
+        {{- include "kiwi.dataClaimSpec" . | nindent 8 }}
         {{- end }}
 {{- end }}
 
