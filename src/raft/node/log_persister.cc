@@ -70,14 +70,17 @@ void LogPersister::Kick(MayBlock may_block) {
   const auto take = [](std::atomic<bool>& flag) { return flag.load() && flag.exchange(false); };
   bool applies = take(apply_deferred_);
   if (take(write_deferred_) || parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) {
-    const bool batches_only =
-        peers_ != nullptr && options_.log_on_disk && may_block == MayBlock::kNo;
-    if (!batches_only && parts_.writer->mode() == FsyncMode::kAlways && !parts_.writer->quick()) {
+    const bool replicates_disk = peers_ != nullptr && options_.log_on_disk;
+    const bool may_write = (!replicates_disk || may_block == MayBlock::kYes) &&
+                           (parts_.writer->mode() != FsyncMode::kAlways || parts_.writer->quick());
+    // If another thread owns the log, it looks for work again after releasing it.
+    if (may_write && parts_.writer->Acquire()) {
+      Drive(Owner::kProposer);
+      applies = true;
+    } else if (replicates_disk) {
+      parts_.driver->SendProposals(/*caller_applies=*/applies);
+    } else if (!may_write) {
       Wake();
-    } else if (parts_.writer->Acquire()) {
-      // If another thread owns the log, it looks for work again after releasing it.
-      Drive(batches_only ? Owner::kBatcher : Owner::kProposer);
-      applies = applies || !batches_only;
     }
   }
   if (!applies) return;
@@ -137,22 +140,19 @@ void LogPersister::Drive(Owner owner) {
   LogWriter& writer = *parts_.writer;
   const bool by_proposer = owner == Owner::kProposer;
   const bool on_log_thread = owner == Owner::kLogThread;
-  const bool by_batcher = owner == Owner::kBatcher;
   RaftDriver::WorkLimits limits{.inline_caller = !on_log_thread && owner != Owner::kLifecycle,
                                 .caller_applies = by_proposer || owner == Owner::kLifecycle};
   int64_t writes_left = std::numeric_limits<int64_t>::max();
   if (limits.inline_caller) writes_left = by_proposer ? kWritesByProposer : 1;
-  if (by_batcher) writes_left = 0;
   const int64_t turn_end_ns = on_log_thread ? parts_.clock->MonotonicNs() + kTurnNs : 0;
 
   for (;;) {
-    if ((!by_proposer && !by_batcher) || CompactsWithoutBlocking()) Compact();
+    if (!by_proposer || CompactsWithoutBlocking()) Compact();
     if (parts_.driver->storage_failed()) return writer.Release();
     if (repair_waits_.load(std::memory_order_relaxed)) return writer.Release();
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
     limits.any_work = !turn_over && !(by_proposer && compaction_due_.load());
     limits.writes = writes_left > 0;
-    limits.batches = limits.writes || by_batcher;
     std::optional<LogWork> work = parts_.driver->TakeLogWork(limits);
 
     if (!work || work->empty()) {

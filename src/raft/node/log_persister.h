@@ -118,8 +118,8 @@ class LogPersister {
   void Stop();
 
   // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes
-  // the log thread. In a cluster, a net loop leaves every write to a disk to that thread. Call once
-  // after queuing a group of proposals.
+  // the log thread. In a cluster, a net loop leaves every write to a disk to that thread, and only
+  // sends the proposals to the peers. Call once after queuing a group of proposals.
   void Kick(MayBlock may_block);
   // Dispatches the result of RaftDriver::Step, but leaves writing and applying to a Kick. The
   // caller must make that call soon, once for all the messages that it has received.
@@ -161,13 +161,7 @@ class LogPersister {
   Status RepairLog(FunctionRef<Status()> repair);
 
  private:
-  enum class Owner : uint8_t {
-    kLogThread,
-    kCheckpointThread,
-    kProposer,
-    kBatcher,  // A proposer that builds and sends an entry, and leaves its write to the log thread.
-    kLifecycle
-  };
+  enum class Owner : uint8_t { kLogThread, kCheckpointThread, kProposer, kLifecycle };
   // A reader needs the entries after `index`, which are kept up to a log of `log_bytes_max`.
   struct Hold {
     LogIndex index = 0;

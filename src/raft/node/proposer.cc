@@ -100,7 +100,8 @@ bool Proposer::Batch(Core& core, const Round& round) {
   Draft draft = TakeDraft(core, round.inline_caller ? ProposalQueue::Bulk::kLeave : BulkPolicy());
   if (draft.proposals.empty())
     return !round.inline_caller || !queue_.Has(BulkPolicy(), throttled_.load());
-  if (round.inline_caller && draft.bytes >= kInlineWriteBytesMax) {
+  if ((round.inline_caller && draft.bytes >= kInlineWriteBytesMax) ||
+      (!round.owns_log && draft.bytes >= kLargeCopyBytes)) {
     Requeue(draft.proposals);
     return false;
   }

@@ -96,6 +96,8 @@ class Proposer final : public ForwardedProposals {
     bool may_append = false;
     // True if the caller may be a net loop. Large and bulk proposals then stay queued.
     bool inline_caller = false;
+    // If false, Batch never calls `unlocked`, and proposals that would need it stay queued.
+    bool owns_log = true;
     // Runs its argument without the core's lock, so that a long copy delays no heartbeat.
     FunctionRef<void(FunctionRef<void()>)> unlocked;
   };
@@ -126,8 +128,8 @@ class Proposer final : public ForwardedProposals {
   Flow flow() const KIWI_EXCLUDES(mu_);
 
   // --- For the driver, under the core's lock ---
-  // Turns queued proposals into one entry, or forwards them in one message. Only the thread that
-  // owns the log may call this. Returns false if the work is too large for an inline caller, and is
+  // Turns queued proposals into one entry, or forwards them in one message. Calls must not overlap,
+  // not even during Round::unlocked. Returns false if the work is too large for this caller, and is
   // left to the log thread.
   bool Batch(Core& core, const Round& round) KIWI_EXCLUDES(mu_);
   void OnLeaderChanged(Term term, NodeId leader) KIWI_EXCLUDES(mu_);

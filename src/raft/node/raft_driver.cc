@@ -14,6 +14,11 @@ namespace {
 
 constexpr uint64_t kTicksBetweenTimeMessages = 5;
 constexpr int64_t kSecondLeaderNoticeNs = 5000 * kNsPerMs;
+// Limits for the entries that a leader sends while they wait for its next log write. Further
+// proposals stay queued, where priorities apply, and then share one entry. Without a limit, the
+// followers would commit ever more entries that a leader with a stalled disk must keep in memory.
+constexpr size_t kUnwrittenEntriesMax = 8;
+constexpr size_t kUnwrittenBytesMax = 64 << 10;
 
 // Returns a member other than `self`, or kNoNode.
 NodeId OtherMember(const Membership& membership, NodeId self) {
@@ -393,22 +398,46 @@ void RaftDriver::RefuseClients() {
 
 // --- The log ---
 
-std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
+bool RaftDriver::Batch(bool inline_caller, bool owns_log) {
   const auto unlocked = [this](FunctionRef<void()> copy) KIWI_NO_THREAD_SAFETY_ANALYSIS {
     mu_.Unlock();
     copy();
     mu_.Lock();
   };
+  NoteLeader();
+  return parts_.proposer->Batch(*core_, {.may_append = leading_term_ == core_->term(),
+                                         .inline_caller = inline_caller,
+                                         .owns_log = owns_log,
+                                         .unlocked = unlocked});
+}
+
+void RaftDriver::SendProposals(bool caller_applies) {
+  PendingActions actions;
+  {
+    MutexLock lock(mu_);
+    const LogWork& next = log_work_.next();
+    const bool has_room =
+        core_->role() != Role::kLeader ||
+        (next.entries.size() < kUnwrittenEntriesMax && next.entry_bytes() < kUnwrittenBytesMax);
+    if (has_room && !owner_batches_)
+      owner_batches_ = !Batch(/*inline_caller=*/true, /*owns_log=*/false);
+    actions = ProcessReady();
+  }
+  actions.wake_log = actions.wake_log || parts_.proposer->HasWork();
+  actions.apply = actions.apply && !caller_applies;
+  Dispatch(actions);
+}
+
+std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
   std::optional<LogWork> work;
   PendingActions actions;
   {
     MutexLock lock(mu_);
     bool within_limits = limits.any_work;
-    if (within_limits && limits.batches) {
-      NoteLeader();
-      within_limits = parts_.proposer->Batch(*core_, {.may_append = leading_term_ == core_->term(),
-                                                      .inline_caller = limits.inline_caller,
-                                                      .unlocked = unlocked});
+    if (within_limits && limits.writes) {
+      owner_batches_ = true;
+      within_limits = Batch(limits.inline_caller, /*owns_log=*/true);
+      owner_batches_ = false;
     }
     actions = ProcessReady();
     const LogWork& next = log_work_.next();

@@ -74,8 +74,7 @@ class RaftDriver {
   // The work that the caller of TakeLogWork, the log's current owner, is willing to do.
   struct WorkLimits {
     bool any_work = true;
-    bool batches = true;         // If false, proposals stay queued.
-    bool writes = true;          // If false, only messages are taken.
+    bool writes = true;          // If false, proposals stay queued, and only messages are taken.
     bool inline_caller = false;  // Writes that may take long are left to the log thread.
     bool caller_applies = false;
   };
@@ -138,6 +137,10 @@ class RaftDriver {
   // See Core::ProposeConfChange. The change takes effect when its entry, at the returned index, is
   // applied. It is lost if an entry of another term replaces that entry.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change) KIWI_EXCLUDES(mu_);
+  // Forwards the queued proposals, or appends and sends them, even while another thread writes the
+  // log. Leaves the write, and all large batches, to the log's owner, and wakes the log thread if
+  // there is no owner. Does not block.
+  void SendProposals(bool caller_applies) KIWI_EXCLUDES(mu_);
 
   // --- For the log's owner only ---
   // Batches proposals and returns the next write, which may be empty. Returns nullopt if the limits
@@ -170,6 +173,7 @@ class RaftDriver {
   void TakeReady() KIWI_REQUIRES(mu_);
   void QueueCommitted(Entry entry) KIWI_REQUIRES(mu_);
   void Send(std::vector<Message> messages) KIWI_REQUIRES(mu_);
+  bool Batch(bool inline_caller, bool owns_log) KIWI_REQUIRES(mu_);
   bool SuitsInlineCaller(const LogWork& work) const;
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
@@ -197,6 +201,9 @@ class RaftDriver {
   std::unique_ptr<Core> core_ KIWI_GUARDED_BY(mu_);
   Membership membership_ KIWI_GUARDED_BY(mu_);
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
+  // True while the log's owner builds a batch, for which it may release mu_, and while a large
+  // batch waits for it. No other thread may begin a batch then.
+  bool owner_batches_ KIWI_GUARDED_BY(mu_) = false;
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
   // The snapshot's data, set only during OfferSnapshot.
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);
