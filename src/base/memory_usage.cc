@@ -12,6 +12,8 @@
 #include <string>
 #include <utility>
 
+#include "base/cgroup.h"
+
 // These weak symbols are null unless jemalloc is linked in. Sanitizer builds and kiwi-ctl are built
 // without it.
 extern "C" {
@@ -93,33 +95,16 @@ struct Cgroup {
   uint64_t limit_bytes = 0;
 };
 
-// Looks for a limit below that of *tightest in `file`, in the cgroup `group` and each of its
-// ancestors. The value "max" means no limit.
-void ApplyLimits(const std::string& mount, std::string group, const char* file,
-                 std::optional<Cgroup>* tightest) {
-  for (;; group.resize(group.rfind('/'))) {
-    Cgroup found{.folder = mount + group};
-    if (std::ifstream(found.folder + "/" + file) >> found.limit_bytes &&
-        (!*tightest || found.limit_bytes < (*tightest)->limit_bytes)) {
-      *tightest = std::move(found);
-    }
-    if (group.find('/') == std::string::npos) return;
-  }
-}
-
 std::optional<Cgroup> FindTightestCgroup(const std::string& root) {
   std::optional<Cgroup> tightest;
-  // Each line is "number:controllers:path". For cgroup v2, the controllers field is empty.
-  std::ifstream groups(root + "/proc/self/cgroup");
-  std::string number;
-  std::string controllers;
-  std::string path;
-  while (std::getline(groups, number, ':') && std::getline(groups, controllers, ':') &&
-         std::getline(groups, path)) {
-    if (controllers.empty()) {
-      ApplyLimits(root + "/sys/fs/cgroup", path, "memory.max", &tightest);
-    } else if (controllers == "memory") {
-      ApplyLimits(root + "/sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &tightest);
+  for (const std::string& folder : CgroupFolders("memory", root)) {
+    for (const char* const file : {"/memory.max", "/memory.limit_in_bytes"}) {
+      Cgroup found{.folder = folder};
+      // The value "max" means no limit.
+      if (std::ifstream(folder + file) >> found.limit_bytes &&
+          (!tightest || found.limit_bytes < tightest->limit_bytes)) {
+        tightest = std::move(found);
+      }
     }
   }
   return tightest;

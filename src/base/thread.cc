@@ -1,11 +1,23 @@
 #include "base/thread.h"
 
+#include <sched.h>
+
 #include <algorithm>
 #include <atomic>
 #include <utility>
 #include <vector>
 
+#include "base/cgroup.h"
+
 namespace kiwi {
+
+unsigned CoreCount() {
+  cpu_set_t allowed{};
+  const unsigned cores = sched_getaffinity(0, sizeof(allowed), &allowed) == 0
+                             ? static_cast<unsigned>(CPU_COUNT(&allowed))
+                             : std::thread::hardware_concurrency();
+  return std::max(1U, std::min(cores, CgroupQuotaCores().value_or(cores)));
+}
 
 Status RunInParallel(const std::string& name, size_t threads, size_t count,
                      FunctionRef<Status(size_t)> task) {

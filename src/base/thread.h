@@ -40,8 +40,9 @@ template <typename Run>
   return {};
 }
 
-// Returns the number of the machine's cores, which is at least 1.
-inline unsigned CoreCount() { return std::max(1U, std::thread::hardware_concurrency()); }
+// Returns the number of cores that this process may use, by its affinity mask and its container's
+// processor quota. The result is at least 1. Reads several files of the kernel.
+unsigned CoreCount();
 
 // Runs task(0) to task(count - 1) on up to `threads` threads, including the caller's, and on fewer
 // if the system cannot start that many. Tasks begin in order. Returns the first error, after which

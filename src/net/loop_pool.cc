@@ -1,7 +1,6 @@
 #include "net/loop_pool.h"
 
 #include <unistd.h>
-#include <uv.h>
 
 #include <algorithm>
 #include <atomic>
@@ -48,8 +47,6 @@ void Add(const LoopStats& from, LoopStats* to) {
 }
 
 }  // namespace
-
-int AvailableCores() { return static_cast<int>(uv_available_parallelism()); }
 
 struct LoopPool::Impl {
   LoopOptions options;

@@ -14,9 +14,6 @@
 
 namespace kiwi::net {
 
-// Returns the number of cores that this process may use, which is at least 1.
-int AvailableCores();
-
 struct LoopPoolStats {
   int wanted = 0;
   int alive = 0;  // includes loops that are being drained

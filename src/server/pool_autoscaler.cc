@@ -9,6 +9,7 @@
 #include <string>
 
 #include "base/log.h"
+#include "base/thread.h"
 #include "raft/node/node.h"
 
 namespace kiwi::server {
@@ -343,7 +344,7 @@ AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
   scheduler::PoolScalerOptions& storage = options.scaler.storage;
   // Running more loops than cores gains nothing, so cap the maximum at the core count, but never
   // below the configured minimum.
-  network.max = std::max(network.min, std::min(network.max, net::AvailableCores()));
+  network.max = std::max(network.min, std::min(network.max, static_cast<int>(CoreCount())));
   // Operators set only the upper threshold, so the lower one must give way to it.
   options.scaler.response_low_us =
       std::min(options.scaler.response_low_us, options.scaler.response_high_us / 2);

@@ -9,10 +9,10 @@
 #include <cstdlib>
 #include <optional>
 #include <string>
+#include <thread>
 #include <tuple>
 
 #include "base/memory_usage.h"
-#include "base/thread.h"
 #include "cluster/shards/core/report.h"
 #include "cluster/shards/log/shard_state.h"
 #include "cluster/shards/plan/snapshot.h"
@@ -36,7 +36,7 @@ std::string MachineName(const config::Config& config) {
 uint64_t MachineLoadPercent() {
   double load = 0;
   if (getloadavg(&load, 1) != 1) return 0;
-  return static_cast<uint64_t>(100 * load / CoreCount());
+  return static_cast<uint64_t>(100 * load / std::max(1U, std::thread::hardware_concurrency()));
 }
 
 Space MachineMemory() {

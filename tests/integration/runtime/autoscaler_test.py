@@ -11,7 +11,7 @@ import pytest
 
 from testing.cluster import STEADY, Cluster
 from testing.resp import encode, info, ok, unanswered
-from testing.server import FAULTS, Server
+from testing.server import FAULTS, Server, start_after
 from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
@@ -286,6 +286,14 @@ def test_the_loops_are_limited_to_the_usable_cores():
     cores = sorted(os.sched_getaffinity(0))
     node = Server()
     node.start(command=["taskset", "--cpu-list", str(cores[0]), *node.command_line()])
+    assert runtime(node.client())["network_threads_max"] == "1"
+
+
+@pytest.mark.needs("namespaces")
+def test_the_loops_are_limited_to_the_processor_quota():
+    node = Server()
+    start_after(node, "mount -t tmpfs none /sys/fs/cgroup; (cd /sys/fs/cgroup; echo 50000 100000 > cpu.max; mkdir cpu; "
+                      "echo 50000 > cpu/cpu.cfs_quota_us; echo 100000 > cpu/cpu.cfs_period_us)")
     assert runtime(node.client())["network_threads_max"] == "1"
 
 
