@@ -4,7 +4,9 @@
 
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
+#include "keyspace/feature_level.h"
 #include "raft/node/node.h"
+#include "request/thread_state.h"
 
 namespace kiwi::membership {
 namespace {
@@ -49,7 +51,8 @@ void PeerRouter::Send(raft::Message message) {
   // peer's votes or acknowledgements. The peer's log may differ from that of the member that this
   // node knows under the same id.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
-  parts_.transport->Send(std::move(message));
+  const bool prefers_data_link = parts_.node->feature_level() >= keyspace::kLevelOfVersion12;
+  parts_.transport->Send(std::move(message), prefers_data_link);
 }
 
 void PeerRouter::SendSnapshot(raft::Message message) { parts_.snapshots->Send(std::move(message)); }
@@ -102,7 +105,7 @@ void PeerRouter::OnMessage(raft::Message&& message) {
   }
   if (!message.entries.empty() && parts_.node->backlogged()) return;
   // The data loop is a net loop, which calls Node::Kick at the end of each iteration.
-  const bool on_data_loop = raft::UsesDataLink(message.type);
+  const bool on_data_loop = request::CurrentLoop() != nullptr;
   raft::PendingActions actions = parts_.node->driver().Step(std::move(message));
   on_data_loop ? parts_.node->persister().Defer(std::move(actions))
                : parts_.node->driver().Dispatch(actions);

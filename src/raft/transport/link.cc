@@ -352,7 +352,8 @@ Status Link::OnMessageFrame(const Frame& frame, Assembly& lane) {
   if (message.from != peer_ || message.to != options_.self) {
     return Unexpected("a message from or to another node");
   }
-  if (UsesDataLink(message.type) != data) return Unexpected("a message on another stream");
+  if (UsesDataLink(message.type) != data && !UsesEitherLink(message.type))
+    return Unexpected("a message on another stream");
   if (!message.entries.empty()) return Unexpected("a message with entries in its head");
   if ((frame.flags & kFrameMore) != 0) {
     lane.message = std::move(message);

@@ -14,8 +14,8 @@
 //
 // The transport's own thread makes all connections, and runs all but the data links. Those move to
 // the data loop, which also serves clients, so that a write needs no handoff between threads. A
-// busy data loop can therefore delay commits, but not heartbeats. Those stop only once the data
-// link has been down, or the data loop has hung, for link_timeout_ms.
+// busy data loop can therefore delay commits and reads, but not heartbeats. Those stop only once
+// the data link has been down, or the data loop has hung, for link_timeout_ms.
 //
 // Every queue has a limit: beyond it, Send drops the message and tells the handler, and
 // SendService fails. Unsent data in the socket stay below socket_backlog_bytes, and data that the
@@ -96,6 +96,11 @@ inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 constexpr bool UsesDataLink(MessageType type) {
   return type == MessageType::kAppend || type == MessageType::kAppendResponse ||
          type == MessageType::kCommit;
+}
+
+// Returns true for the messages that may use either the data link or the message stream.
+constexpr bool UsesEitherLink(MessageType type) {
+  return type == MessageType::kReadIndex || type == MessageType::kReadIndexResponse;
 }
 
 // Transport::SendService and service_unsent, for the code that tests run without a transport.
@@ -266,8 +271,9 @@ class Transport {
                 LogIndex membership = 0);
 
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
-  // full; then OnUnreachable or OnDataDropped follows.
-  void Send(Message message);
+  // full; then OnUnreachable or OnDataDropped follows. With `prefers_data_link`, a message for
+  // which UsesEitherLink is true takes the data link while that is up. Version 0.11 refuses this.
+  void Send(Message message, bool prefers_data_link = false);
   // Queues a service message. If this returns ok, either the message arrives, in order with other
   // messages of the same priority, or OnServiceDown or OnDataDown is called. An error means that it
   // was not sent: kBusy (the queue is full), kNetwork (the stream is not connected), or

@@ -154,6 +154,27 @@ TEST(Transport, StalledDataLoopDelaysAppendsButNoHeartbeats) {
   b.transport->Stop();
 }
 
+TEST(Transport, ReadIndexTakesDataLinkOnlyOnRequest) {
+  TestNode a(1), b(2, [](TransportOptions& o) { o.link_timeout_ms = 600'000; });
+  net::Loop loop({});
+  b.transport->SetDataLoop(&loop);
+  ASSERT_TRUE(loop.Start().ok());
+  a.Start();
+  b.Start();
+  Introduce({&a, &b});
+
+  // The data loop stalls until the second request has overtaken the first.
+  loop.PostFunction([&] {
+    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 1},
+                      /*prefers_data_link=*/true);
+    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 2});
+    EXPECT_TRUE(Eventually([&] { return b.recorder.message_count() > 0; }));
+  });
+  ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
+  EXPECT_EQ(b.recorder.messages()[0].context, 2u);
+  b.transport->Stop();
+}
+
 TEST(Transport, HeartbeatsStopOnceOwnDataLoopHangs) {
   TestNode a(1, [](TransportOptions& o) {
     o.link_timeout_ms = 1000;
