@@ -10,10 +10,10 @@ import contextlib
 import statistics
 import time
 
-from scale.network import Network, address
 from testing.cluster import STEADY
-from testing.resp import Client, ok
-from testing.server import TIMEOUT_SECONDS, Server
+from testing.network import Network, address
+from testing.resp import ok
+from testing.server import Server
 from testing.wait import wait_until
 
 FAR, NEAR = 1, 2
@@ -23,11 +23,8 @@ RAFT_PORTS = 16_000
 class Node(Server):
     def __init__(self, host, number, args):
         self.host = address(host)
-        super().__init__({"bind": self.host, "protected-mode": "no", "raft.bind": self.host, "raft.insecure": "yes",
+        super().__init__({"protected-mode": "no", "raft.bind": self.host, "raft.insecure": "yes",
                           "raft.node-id": number, "raft.port": RAFT_PORTS + number, **STEADY, **args})
-
-    def client(self, timeout=TIMEOUT_SECONDS):
-        return Client(self.port, self.host, timeout=timeout)
 
 
 @contextlib.contextmanager

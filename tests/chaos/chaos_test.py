@@ -76,12 +76,18 @@ class Run:
 
     def check(self, seconds):
         """Injects faults for `seconds`, and then checks the nodes and the history."""
+        self.start()
+        self.disturb(seconds)
+        self.verify()
+
+    def start(self):
         print(f"histories and data folders stay in {self.folder} after a failure")
         leader = self.cluster.start().wait_serving()
         wait_until("the function is loaded",
                    lambda: leader.ask("FUNCTION", "LOAD", "REPLACE", workload.LIBRARY) == b"chaos")
         self.first_term = self.term()
-        self.disturb(seconds)
+
+    def verify(self):
         self.report()
         wait_equal(self.cluster.servers)
         self.read_back()

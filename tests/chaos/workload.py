@@ -133,7 +133,8 @@ class ChaosClient:
         self.open(self.chance.choice(self.ports()), self.chance.random() < self.settings["follower_reads"])
 
     def client_of(self, port):
-        return Client(port, timeout=TIMEOUT_SECONDS, tls=context_of(self.settings.get("certificate")))
+        host = self.settings.get("hosts", {}).get(port, "127.0.0.1")
+        return Client(port, host, timeout=TIMEOUT_SECONDS, tls=context_of(self.settings.get("certificate")))
 
     def open(self, port, read_only):
         self.disconnect()

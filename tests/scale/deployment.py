@@ -9,9 +9,9 @@ import subprocess
 import threading
 import time
 
-from scale.network import address
 from testing.ctl import ctl_command
-from testing.resp import TIMEOUT_SECONDS, Client, ok
+from testing.network import address
+from testing.resp import ok
 from testing.server import Server, tail
 from testing.shards import SLOTS, key_slot
 from testing.wait import wait_until
@@ -26,7 +26,7 @@ class Node(Server):
         self.host = address(host)
         self.raft_address = f"{self.host}:{RAFT_PORT}"
         self._enter = network.enter(host)
-        super().__init__({"bind": self.host, "protected-mode": "no", "raft.bind": self.host, "raft.port": RAFT_PORT,
+        super().__init__({"protected-mode": "no", "raft.bind": self.host, "raft.port": RAFT_PORT,
                           "raft.bootstrap": "no", **args}, folder=folder / self.host, port=PORT)
         self.log = self.log.rename(self.log.with_name(f"{self.host}.log"))
 
@@ -35,9 +35,6 @@ class Node(Server):
 
     def command_line(self):
         return [*self._enter, *DIES_WITH_PARENT, *super().command_line()]
-
-    def client(self, timeout=TIMEOUT_SECONDS):
-        return Client(self.port, self.host, timeout=timeout)
 
     def launch(self):
         """Starts the node, and waits until it listens."""

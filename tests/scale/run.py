@@ -16,8 +16,8 @@ import traceback
 
 from scale.data import LARGE_KEY, Data
 from scale.deployment import Deployment, Meter
-from scale.network import Network
 from testing import paths
+from testing.network import Network
 from testing.server import Supervisor
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -16,15 +16,17 @@ class Cluster:
 
     `nodes` maps the ids of the members to their servers; a test that changes the membership updates it.
     A cluster of size 1 is a standalone server, which bootstraps at the first start even if it has a raft.port.
-    With `metrics`, each node gets a metrics port.
+    With `metrics`, each node gets a metrics port. `hosts` gives the members other addresses than loopback.
     """
 
-    def __init__(self, args=None, size=3, *, metrics=False, binary=None, folder=None, tls=None):
+    def __init__(self, args=None, size=3, *, metrics=False, binary=None, folder=None, tls=None, hosts=()):
         self._tls = tls
         self._args, self._metrics, self._binary, self._folder = args or {}, metrics, binary, folder
         self._created = []
         self.nodes = {i: self.new_node(i) for i in range(1, size + 1)}
-        members = ",".join(f"{node.id}@127.0.0.1:{node.raft_port}" for node in self.servers)
+        for node, host in zip(self.servers, hosts):
+            node.host = node.args["raft.bind"] = host
+        members = ",".join(f"{node.id}@{node.host}:{node.raft_port}" for node in self.servers)
         for node in self.servers:
             if size == 1:
                 del node.args["raft.port"]

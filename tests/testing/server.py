@@ -100,6 +100,7 @@ class Server:
     """
 
     tls_by_default = False  # pytest sets it for --tls.
+    host = "127.0.0.1"
 
     def __init__(self, args=None, *, binary=None, folder=None, port=None, tls=None):
         self.tls = self.tls_by_default if tls is None else tls
@@ -154,7 +155,7 @@ class Server:
         return bool(self._supervisor and self._supervisor.key_file) and "kiwi-server" in str(self.binary)
 
     def command_line(self):
-        options = {"port": self.port, "bind": "127.0.0.1", "dir": self.folder, "enable-debug-command": "yes"}
+        options = {"port": self.port, "bind": self.host, "dir": self.folder, "enable-debug-command": "yes"}
         if self.shares_keys():
             options[KEY_FILE] = self._supervisor.key_file
         if self.tls:
@@ -274,7 +275,7 @@ class Server:
         self.paused = False
 
     def client(self, timeout=TIMEOUT_SECONDS):
-        return Client(self.port, timeout=timeout, tls=certificates.client_context() if self.tls else None)
+        return Client(self.port, self.host, timeout=timeout, tls=certificates.client_context() if self.tls else None)
 
     def command(self, *command, db=0, timeout=TIMEOUT_SECONDS):
         """Sends one command on a new connection, and returns the reply, which may be a RespError."""

@@ -10,6 +10,8 @@ from testing.wait import wait_until
 HOLD = "raft.feature-level-max"
 BASE_LEVEL = 2  # The level of version 0.11.
 LEVEL = 3  # The level of kiwi-server.
+CHECKOUT = paths.ROOT / ".cache" / "last-release"  # deps/last_release.sh builds it.
+RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
 
 
 def next_build():

@@ -12,12 +12,10 @@ from testing.ctl import ctl, succeeded
 from testing.mixed_load import MixedLoad
 from testing.resp import error_of, ok
 from testing.shards import SLOTS
-from testing.upgrades import HOLD, feature_level, restart_with, supported_level
+from testing.upgrades import CHECKOUT, HOLD, RELEASED, feature_level, restart_with, supported_level
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.suite("durability")
-CHECKOUT = paths.ROOT / ".cache" / "last-release"
-RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
 NEW_SETTING = ("CONFIG", "SET", "maxmemory-evict-databases", 1)
 CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
 
