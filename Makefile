@@ -140,7 +140,7 @@ docs: ## generate docs/reference, the Kubernetes manifests (NAME=manifests; need
 
 BUILD_BENCH = deps/install.sh bench && $(CONFIGURE) default -DKIWI_BENCHMARKS=ON && $(NINJA) build
 BENCH = $(PYTHON) tests/bench
-bench.peers = deps/peers.sh kvrocks && $(MAKE) release && $(BUILD_BENCH) workload_load && \
+bench.peers = deps/peers.sh kvrocks && $(MAKE) release && $(BUILD_BENCH) workload_load delay_relay slow_sync && \
   $(BENCH)/run.py --kiwi-binary build-release/src/kiwi-server
 bench.cluster = deps/install.sh bench-extra && $(BUILD_BENCH) cluster_load && \
   $(BENCH)/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load

@@ -65,6 +65,7 @@ foreach(folder datadir keyspace raft)
 endforeach()
 
 add_library(slow_sync MODULE testing/slow_sync.cc)
+target_compile_options(slow_sync PRIVATE -fPIC) # Overrides -fPIE, which suits only programs.
 
 add_subdirectory(chaos)
 add_subdirectory(fuzz)

@@ -15,7 +15,7 @@ foreach(source IN LISTS sources)
   target_link_libraries(${name} PRIVATE kiwi_server deps::benchmark_main deps::benchmark)
 endforeach()
 
-foreach(name cluster_load log_latency runtime_load workload_load)
+foreach(name cluster_load delay_relay log_latency runtime_load workload_load)
   add_executable(${name} ${name}.cc)
 endforeach()
 target_link_libraries(workload_load PRIVATE kiwi_net)

@@ -200,7 +200,7 @@ def main():
     with tempfile.TemporaryDirectory(prefix="kiwi-bench-", dir=args.dir) as folder:
         for workload, rows in GROUPS:
             if not args.only or workload.name in args.only:
-                sides = builds if workload.kiwi_only else [*builds, peer]
+                sides = builds if workload.alone else [*builds, peer]
                 for title, row in measure(args, pathlib.Path(folder), workload, rows, sides).items():
                     table += lines(title, row)
     print("", f"Machine: {report.machine()}.", *(f"{side.name} is {side.binary}." for side in builds),

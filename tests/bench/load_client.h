@@ -44,18 +44,31 @@ inline void AppendBulk(std::string_view text, std::string* out) {
   out->append(text).append("\r\n");
 }
 
-// Blocking, without delay of small packets.
-inline int Connect(int port) {
-  const int fd = socket(AF_INET, SOCK_STREAM, 0);
+inline sockaddr_in Loopback(int port) {
   sockaddr_in address{};
   address.sin_family = AF_INET;
   address.sin_port = htons(static_cast<uint16_t>(port));
   address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-  if (fd < 0 || connect(fd, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0) {
-    Fail("no connection to port " + std::to_string(port));
+  return address;
+}
+
+// Returns a blocking socket that does not delay small packets, or -1.
+inline int TryConnect(int port) {
+  const int fd = socket(AF_INET, SOCK_STREAM, 0);
+  if (fd < 0) return -1;
+  sockaddr_in address = Loopback(port);
+  if (connect(fd, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0) {
+    close(fd);
+    return -1;
   }
   const int on = 1;
   setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
+  return fd;
+}
+
+inline int Connect(int port) {
+  const int fd = TryConnect(port);
+  if (fd < 0) Fail("no connection to port " + std::to_string(port));
   return fd;
 }
 

@@ -10,11 +10,16 @@ from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, MAT
                        SHARE_OF_STRINGS, UNCOVERED_COST, WORKLOADS)
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
-                "private_bytes": "private memory"}
+                "private_bytes": "private memory", "get_mean_ms": "GET's mean", "get_p99_ms": "GET's p99"}
 ORDINARY = """\
 Each connection sends one request at a time, with values of 64 bytes. Kiwi's connections are spread evenly over its
 three nodes, as behind one address, so two thirds use a follower. The peer's all go to a primary with two replicas.
 Kiwi always waits for a quorum. Without `WAIT 1`, the peer waits for no replica, and can lose writes at a failover.
+"""
+ZONES = """\
+Each zone has a node and clients, and a round trip between zones takes 1 ms. Durable syncs take 1 to 2 ms. The clients
+send 3,000 requests a second at random times, nine GETs to one SET. The peer's clients use its primary, without `WAIT`.
+**Route clients to the node of their own zone:** it answers most reads by itself, and they are still linearizable.
 """
 METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets in advance.
@@ -29,7 +34,11 @@ METHOD = f"""\
 - At half load, the client sends at a fixed rate instead: half of what the first peer reached just before. It has
   {FIXED_RATE_CONNECTIONS} connections, and a wait begins when the request was due. Each node writes one checkpoint, or
   rewrites its AOF once. Three nodes of a peer are a primary and two replicas, and `WAIT 1` follows each SET.
-  `FAULT.INJECT` makes Kiwi's syncs and links take 1 ms, in each direction; the rate stays the same.
+  With syncs and links of 1 ms, in each direction, the rate stays the same.
+- Slow disks and links are simulated alike for all servers. The data is in `/dev/shm`, a
+  [preloaded library](../tests/testing/slow_sync.cc) delays each sync, and a [relay](../tests/bench/delay_relay.cc)
+  delays the traffic. In three zones, the relay and the polling client have one core, and the servers share the others.
+- "Disk" is the longest wait of a bare loop of synced 4 KB writes, which runs for a few seconds after the workload.
 - Processor time is the user and system time of all nodes together, divided by the requests. It includes busy polling.
 - The rows of the cache compare `storage.backend memory` with no persistence. They show the peak of private memory,
   which leaves out the pages of the program's code, and the peak resident size in parentheses. With several nodes, the
@@ -99,7 +108,8 @@ def peer_targets(phase, kiwi, peer):
         ours, theirs = summary(kiwi, key), summary(peer, key)
         targets.append((f"{FIGURE_NAMES[key]} no worse", ours >= theirs if key == "hit_percent" else ours <= theirs))
     for key, limit in (("p99_ms", phase.wait_ratio), ("max_ms", phase.wait_ratio),
-                       ("private_bytes", phase.memory_ratio)):
+                       ("private_bytes", phase.memory_ratio), ("get_mean_ms", phase.get_ratio),
+                       ("get_p99_ms", phase.get_ratio)):
         if limit:
             ratio = summary(kiwi, key) / summary(peer, key)
             targets.append((f"{FIGURE_NAMES[key]} at most {limit} × ({ratio:.2f})", ratio <= limit))
@@ -146,13 +156,18 @@ def row_cells(run, workload, phase):
     def ratio(peer):
         values = ratios(kiwi, peer)
         return f"**{cell(values, 1, 2)}**" if median(values) < 1 else cell(values, 1, 2)
-    columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row,
-               [cell([each["rate"] for each in rounds], 1e3) + other_figures(rounds) for rounds in sides],
-               [] if phase.load or phase.rate else ["", *map(ratio, peers)],
+    if phase.route:
+        speed = [[f"{summary(rounds, f'{kind}_mean_ms'):.2f} ({summary(rounds, f'{kind}_p99_ms'):.2f})"
+                  for rounds in sides] for kind in ("get", "other")]
+    else:
+        speed = [[cell([each["rate"] for each in rounds], 1e3) + other_figures(rounds) for rounds in sides],
+                 [] if phase.load or phase.rate else ["", *map(ratio, peers)]]
+    disk = [f"disk: {run['disk_ms'][workload.name]:,.0f}"] if workload.name in run["disk_ms"] else []
+    columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row, *speed,
                [f"{summary(rounds, 'processor_us'):.1f}" for rounds in sides if "processor_us" in rounds[0]],
                [f"{summary(rounds, 'p99_ms'):.1f}" for rounds in sides],
                [f"{summary(rounds, 'p999_ms'):.1f}" for rounds in sides],
-               [f"{summary(rounds, 'max_ms'):,.0f}" for rounds in sides],
+               [f"{summary(rounds, 'max_ms'):,.0f}" for rounds in sides] + disk,
                [f"{text}: {verdict(reached)}" for text, reached in targets])
     return ["<br>".join(column) for column in columns]
 
@@ -161,8 +176,8 @@ def titled_phases():
     return [(workload, phase) for workload in WORKLOADS for phase in workload.phases if phase.title]
 
 
-def table(run, phases):
-    out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | processor, µs | p99, ms | p99.9, ms "
+def table(run, phases, speed="thousand a second | Kiwi's ratio"):
+    out = [f"| workload, rounds | server | {speed} | processor, µs | p99, ms | p99.9, ms "
            "| longest wait, ms | targets |", "|---|---|---:|---:|---:|---:|---:|---:|---|"]
     for workload, phase in phases:
         if phase.title in run["rows"]:
@@ -172,6 +187,14 @@ def table(run, phases):
             cells = [f"{phase.title}<br>`{workload.name}`", *[""] * 7, state]
         out.append(f"| {' | '.join(cells)} |")
     return out
+
+
+def tables(run):
+    spread = [row for row in titled_phases() if row[1].spread]
+    zoned = [row for row in titled_phases() if row[1].route]
+    return ["## Three nodes under ordinary load", "", ORDINARY, *table(run, spread), "",
+            "## Three zones", "", ZONES, *table(run, zoned, "GET, mean (p99), ms | SET, mean (p99), ms"), "",
+            "## Other workloads", "", *table(run, [row for row in titled_phases() if row not in spread + zoned]), ""]
 
 
 def conditions(run):
@@ -214,9 +237,7 @@ def write(folder, run):
             "failover, priorities and thread pools.", "", *conditions(run), "",
             "Figures are medians of the rounds, with their range in parentheses. The longest wait is the worst of all",
             "rounds. A ratio is Kiwi's throughput divided by the peer's. Losses and missed targets are bold.", "",
-            "## Three nodes under ordinary load", "", ORDINARY,
-            *table(run, [row for row in titled_phases() if row[1].spread]), "",
-            "## Other workloads", "", *table(run, [row for row in titled_phases() if not row[1].spread]), "",
+            *tables(run),
             "## Over time", "", "Each line is one round, with a point for each second.", "",
             *(f"![{title}](performance/{name})\n" for name, (title, _) in pictures.items()),
             "## Method", "", METHOD]

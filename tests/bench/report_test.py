@@ -18,13 +18,15 @@ def turn(rate, max_ms):
 def generate(folder, rows, **changes):
     sides = [{"name": name, "version": "9.1.0", "origin": "from conda-forge"} for name in ("Kiwi", "Valkey")]
     report.write(folder, {"date": "2026-01-01", "build": "", "machine": "", "load": 0, "sides": sides, "absent": [],
-                          "scale": 1, "data_scale": 1, "kiwi_options": {}, "rows": rows, "failures": {}} | changes)
+                          "scale": 1, "data_scale": 1, "kiwi_options": {}, "rows": rows, "disk_ms": {},
+                          "failures": {}} | changes)
     return (folder / "performance.md").read_text()
 
 
 def test_one_stall_misses_the_target(tmp_path):
     page = generate(tmp_path, {HOT: {"Kiwi": [turn(150, 5), turn(150, 900), turn(150, 5)],
-                                     "Valkey": [turn(100, 50)] * 3}})
+                                     "Valkey": [turn(100, 50)] * 3}}, disk_ms={"fill-1gb": 270})
+    assert "| 900<br>50<br>disk: 270 |" in page
     assert "1.2 ×: yes<br>longest wait no worse: **no**" in page
     assert "(performance/fill-1gb-2.svg)" in page
     ElementTree.parse(tmp_path / "performance" / "fill-1gb-2.svg")
@@ -40,6 +42,14 @@ def test_tails_and_peaks_have_their_targets(tmp_path):
     assert "p99 at most 1.5 × (1.00): yes<br>longest wait at most 1.5 × (2.00): **no**" in page
     assert "private memory at most 1.05 × (1.20): **no**" in page
     assert "1,200 (1,230) MiB" in page and "| 4.2<br>4.2 |" in page
+
+
+def test_zones_show_reads_and_writes_apart(tmp_path):
+    peer = turn(3000, 5) | {"get_mean_ms": 1, "get_p99_ms": 4, "other_mean_ms": 3, "other_p99_ms": 5}
+    kiwi = peer | {"get_mean_ms": 0.1, "get_p99_ms": 1}
+    page = generate(tmp_path, {"Durable: clients use their zone's node": {"Kiwi": [kiwi], "Valkey": [peer]}})
+    assert "| 0.10 (1.00)<br>1.00 (4.00) | 3.00 (5.00)<br>3.00 (5.00) |" in page
+    assert "GET's mean at most 0.2 × (0.10): yes<br>GET's p99 at most 0.2 × (0.25): **no**" in page
 
 
 def test_small_documents_are_compared_with_strings(tmp_path):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 75 minutes with one peer, and 15 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 85 minutes with one peer, and 15 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -28,9 +28,10 @@ import report
 import search
 from testing import certificates, npm, paths
 from testing.cluster import Cluster
+from testing.disturbance import simulated_disk
 from testing.ports import free_port
-from testing.resp import RespError, ok
-from testing.server import FAULTS, Server, ServerFailure
+from testing.resp import ok
+from testing.server import Server, ServerFailure
 from testing.wait import wait_until
 from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PERSISTENCE, WORKLOADS
 
@@ -39,6 +40,7 @@ KVROCKS = "kvrocks"
 BUILD = paths.build_dir / "bench"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 PHASE_LIMIT_SECONDS = 900  # A phase fails if it lasts this much longer than planned.
+DISK_PROBE_SECONDS = 10
 
 
 @dataclass(frozen=True)
@@ -90,15 +92,21 @@ def discard(server):
                     os.killpg(server.process.pid, signal.SIGKILL)
 
 
-def slow_down(servers, milliseconds):
-    """Delays each sync, and each message that a server sends to another."""
-    for server in servers:
-        faults = [("slow-disk", milliseconds)]
-        if len(servers) > 1:
-            faults.append(("delay", milliseconds, "from", server.id))
-        for fault in faults:
-            if isinstance(reply := server.command("FAULT.INJECT", *fault), RespError):
-                raise RuntimeError(f"FAULT.INJECT {fault[0]}: {reply}")
+def probe_disk(folder, seconds):
+    """Returns the longest wait, in ms, of a bare loop that appends 4 KB to a file and syncs it."""
+    times, block = [time.monotonic()], os.urandom(4096)
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        while times[-1] <= times[0] + seconds:
+            file.write(block)
+            os.fdatasync(file.fileno())
+            times.append(time.monotonic())
+    return 1000 * max(after - before for before, after in zip(times, times[1:]))
+
+
+def split_cores():
+    """Returns command prefixes for the servers, and for the client and the relay, which get the last core."""
+    *others, last = map(str, sorted(os.sched_getaffinity(0)))
+    return ["taskset", "-c", ",".join(others) or last], ["taskset", "-c", last]
 
 
 class Replacement:
@@ -178,6 +186,7 @@ class Bench:
     def __init__(self, args, folder):
         self.args, self.folder = args, folder
         self.top_rates = {}
+        self.remote_ports = {}  # For a port of a server, the port at which other zones reach it.
 
     def measure(self, workload, sides):
         """Returns {title of a phase: {name of a side: [the figures of each round]}}."""
@@ -185,7 +194,7 @@ class Bench:
         if workload.phases[-1].load:
             workload = self.with_fixed_rate(workload, next((side for side in sides if not side.is_kiwi), sides[0]))
         turn = {"replacement": self.replacement_turn, "search": self.search_turn}.get(workload.kind, self.plain_turn)
-        sides = [side for side in sides if side.is_kiwi or not workload.kiwi_only]
+        sides = [side for side in sides if side.is_kiwi or not workload.alone]
         rows = {}
         for i in range(self.args.rounds or workload.rounds):
             for side in sides[i % len(sides):] + sides[:i % len(sides)]:
@@ -196,42 +205,72 @@ class Bench:
         return rows
 
     def with_fixed_rate(self, workload, reference):
-        """Gives the last phase its share of the throughput of `reference`, which runs without injected faults."""
+        """Gives the last phase its share of the throughput of `reference`, which runs without simulated delays."""
         *prepare, phase = workload.phases
         key = (workload.nodes, replace(phase, title=""))
         if key not in self.top_rates:
             flat_out = replace(phase, load=0, seconds=phase.seconds / 2)
-            figures = self.plain_turn(replace(workload, phases=(*prepare, flat_out), slow_ms=0), reference)[phase.title]
+            undelayed = replace(workload, phases=(*prepare, flat_out), sync_us=(), round_trip_us=0)
+            figures = self.plain_turn(undelayed, reference)[phase.title]
             print(report.line("The full load", reference.name, figures), flush=True)
             self.top_rates[key] = figures["rate"]
         return replace(workload, phases=(*prepare, replace(phase, rate=max(1, int(self.top_rates[key] * phase.load)))))
 
     def options(self, workload, side):
         kiwi, peer = PERSISTENCE[workload.persistence]
-        faults = FAULTS if workload.slow_ms else {}
         if workload.tls and workload.nodes > 1:
             peer = peer | {"tls-replication": "yes"}
-        return workload.options | (kiwi | faults | dict(self.args.kiwi_option) if side.is_kiwi else peer)
+        return workload.options | (kiwi | dict(self.args.kiwi_option) if side.is_kiwi else peer)
+
+    def place(self, workload, servers, stack):
+        """Gives servers that have not started their disks, cores and zones. `stack` discards them."""
+        server_cores, client_core = split_cores() if workload.phases and workload.phases[-1].route else ([], [])
+        for server in servers:
+            stack.callback(discard, server)
+            server.launcher = server_cores + (simulated_disk(*workload.sync_us) if workload.sync_us else [])
+        members = [server for server in servers if "raft.port" in server.args]
+        ports = [server.port for server in servers] + [member.raft_port for member in members]
+        self.remote_ports = {port: free_port() if workload.round_trip_us else port for port in ports}
+        if not workload.round_trip_us:
+            return
+        command = [*client_core, pathlib.Path(self.args.load_client).with_name("delay_relay"),
+                   workload.round_trip_us // 2, *(each for port in ports for each in (self.remote_ports[port], port))]
+        relay = stack.enter_context(subprocess.Popen(map(str, command), stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        if not relay.stdout.readline():
+            raise RuntimeError("delay_relay has not started")
+        initial = ",".join(f"{member.id}@127.0.0.1:{self.remote_ports[member.raft_port]}" for member in members)
+        for member in members:
+            member.args |= {"raft.initial-members": initial,
+                            "raft.announce-raft-port": self.remote_ports[member.raft_port]}
+
+    def client_ports(self, phase, servers):
+        """Returns the ports that get equal shares of the requests for `servers`."""
+        ports = [server.port for server in servers]
+        if not phase.route or (phase.route == "own" and len(servers) > 1):
+            return ports
+        return ports + 2 * [self.remote_ports[port] for port in ports]  # Two of the three zones are remote.
 
     def start_servers(self, workload, side, stack):
         """Returns running servers, with the one that takes the writes first. `stack` discards them."""
-        options = self.options(workload, side)
+        options, folder = self.options(workload, side), self.folder
+        if workload.sync_us:  # The machine's one disk must add nothing to the simulated ones.
+            memory = tempfile.TemporaryDirectory(prefix="kiwi-bench-", dir="/dev/shm")
+            folder = pathlib.Path(stack.enter_context(memory))
         if side.is_kiwi and workload.nodes > 1:
-            cluster = Cluster(options, workload.nodes, binary=side.binary, folder=self.folder, tls=workload.tls)
-            for node in cluster.servers:
-                stack.callback(discard, node)
+            cluster = Cluster(options, workload.nodes, binary=side.binary, folder=folder, tls=workload.tls)
+            self.place(workload, cluster.servers, stack)
             return [cluster.start().wait_serving(), *cluster.followers()]
         kind = Kvrocks if workload.peer == KVROCKS and not side.is_kiwi else Server
-        servers = [kind(options, binary=side.binary, folder=self.folder / f"node{i}", tls=workload.tls)
+        servers = [kind(options, binary=side.binary, folder=folder / f"node{i}", tls=workload.tls)
                    for i in range(workload.nodes)]
+        self.place(workload, servers, stack)
         for server in servers:
-            stack.callback(discard, server)
             server.start()
         primary, *replicas = servers
         wait_until("the server accepts writes", lambda: primary.ask("DEL", "probe") == 0)
         for replica in replicas:
             ok(primary.command("CONFIG", "SET", "repl-diskless-sync-delay", 0))
-            ok(replica.command("REPLICAOF", "127.0.0.1", primary.port))
+            ok(replica.command("REPLICAOF", "127.0.0.1", self.remote_ports[primary.port]))
         if replicas:
             # WAIT covers only the writes of its own connection, and a new replica gets none for up to a second.
             probe = [("SET", "probe", 1), ("DEL", "probe"), ("WAIT", len(replicas), 100)]
@@ -243,8 +282,6 @@ class Bench:
         figures = {}
         with contextlib.ExitStack() as stack:
             servers = self.start_servers(workload, side, stack)
-            if workload.slow_ms:
-                slow_down(servers, workload.slow_ms)
             for phase in workload.phases:
                 figures[phase.title] = self.run_phase(workload, phase, side, servers, stack)
         return {title: each for title, each in figures.items() if title}
@@ -263,7 +300,7 @@ class Bench:
         else:
             events = Rewrites(servers if phase.load else [], phase.seconds)
         wait_replicas = workload.nodes // 2 if phase.waits and not side.is_kiwi else 0
-        targets = servers if phase.spread and side.is_kiwi else servers[:1]
+        targets = servers if (phase.spread or phase.route) and side.is_kiwi else servers[:1]
         totals = self.drive(workload, phase, targets, events.step, wait_replicas)
         spent = sum(server.processor_seconds() for server in servers) - before
         if phase.joins:
@@ -302,10 +339,12 @@ class Bench:
             command = ["node", pathlib.Path(__file__).with_name("bullmq_load.js")]
             environment = {**os.environ, "NODE_PATH": str(npm.install_client_packages())}
         connections = phase.connections or (FIXED_RATE_CONNECTIONS if phase.rate else CONNECTIONS)
-        command += [*(f"port={server.port}" for server in servers), f"connections={connections}",
+        command += [*(f"port={port}" for port in self.client_ports(phase, servers)), f"connections={connections}",
                     f"wait_replicas={wait_replicas}", *(f"command={c}" for c in phase.commands)]
         command += [f"{name}={getattr(phase, name)}"
                     for name in ("keys", "value_bytes", "pipeline", "seconds", "requests", "distribution", "rate")]
+        if phase.route:
+            command = [*split_cores()[1], *command, "poisson=1", "busy_poll=1"]
         if phase.file:
             command.append(f"file={phase.file}")
         if workload.tls:
@@ -352,19 +391,20 @@ def compare_peers(bench, workloads):
            "sides": [side.describe() for side in (sides[0], *found.values()) if side],
            "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
-           "rows": {}, "failures": {}}
+           "rows": {}, "disk_ms": {}, "failures": {}}
     BUILD.mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         try:
             own = [sides[0], found[workload.peer]] if workload.peer else sides
             run["rows"] |= bench.measure(workload, list(filter(None, own)))
+            if workload.persistence == "durable" and not workload.sync_us:
+                run["disk_ms"][workload.name] = probe_disk(bench.folder, DISK_PROBE_SECONDS * args.scale)
         except (AssertionError, OSError, RuntimeError, ServerFailure, subprocess.SubprocessError) as error:
             print(f"{workload.name} failed: {error}", file=sys.stderr, flush=True)
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]
         (BUILD / "results.json").write_text(json.dumps(run))
         report.write(args.output, run)
-    print("", *report.table(run, report.titled_phases()), "", f"The page is {args.output / 'performance.md'}.",
-          sep="\n")
+    print("", *report.tables(run), f"The page is {args.output / 'performance.md'}.", sep="\n")
     return not run["failures"]
 
 

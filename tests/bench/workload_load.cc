@@ -8,8 +8,9 @@
 //   tls_ca, tls_cert, tls_key  With these files, the connections use TLS.
 //   seconds, requests  The run ends at the first of these limits. 0 means no limit.
 //   rate               Start so many pipelines a second, each on an idle connection. 0 means that
-//   each connection
-//                      starts its next pipeline at once.
+//                      each connection starts its next pipeline at once.
+//   poisson            If this is 1, the pipelines of a rate are due at random times.
+//   busy_poll          If this is 1, the client never sleeps, so its wake-ups add nothing to waits.
 //   keys               The number of keys. A small number makes a hot set.
 //   distribution       sequential, uniform or zipf.
 //   value_bytes        The size of {value}. Each value consists of new random bytes.
@@ -25,13 +26,16 @@
 //
 // The client prints one JSON object for each second, and a last one for the whole run. A wait lasts
 // from sending a pipeline to its last reply. With a rate, it begins when the pipeline was due, even
-// if no connection was idle. An error reply ends the client with exit code 1.
+// if no connection was idle. An error reply ends the client with exit code 1. The figures
+// get_* cover the pipelines that begin with a GET, and other_* the rest.
+#include <sched.h>
 #include <sys/epoll.h>
 
 #include <cerrno>
 #include <deque>
 #include <fstream>
 #include <iterator>
+#include <numeric>
 #include <sstream>
 #include <utility>
 
@@ -70,6 +74,8 @@ struct Options {
   double seconds = 0;
   uint64_t requests = 0;
   uint64_t rate = 0;
+  uint64_t poisson = 0;
+  uint64_t busy_poll = 0;
   uint64_t wait_replicas = 0;
   uint64_t keys = kKeys;
   uint64_t value_bytes = kValueBytes;
@@ -127,11 +133,13 @@ Distribution ParseDistribution(const std::string& name) {
 }
 
 void SetOption(const std::string& name, const std::string& value, Options* o) {
-  const std::array<std::pair<std::string_view, uint64_t*>, 8> numbers{
+  const std::array<std::pair<std::string_view, uint64_t*>, 10> numbers{
       {{"connections", &o->connections},
        {"pipeline", &o->pipeline},
        {"requests", &o->requests},
        {"rate", &o->rate},
+       {"poisson", &o->poisson},
+       {"busy_poll", &o->busy_poll},
        {"wait_replicas", &o->wait_replicas},
        {"keys", &o->keys},
        {"value_bytes", &o->value_bytes},
@@ -293,29 +301,43 @@ class Generator {
   uint64_t value_state_ = uint64_t{std::random_device()()} << 32;
 };
 
+void PrintMeanAndTail(const char* kind, std::vector<uint32_t>* waits_us) {
+  const double sum_ms = std::accumulate(waits_us->begin(), waits_us->end(), 0.0) / 1000;
+  std::printf(R"(, "%s_mean_ms": %.3f, "%s_p99_ms": %.3f)", kind,
+              sum_ms / static_cast<double>(std::max<size_t>(waits_us->size(), 1)), kind,
+              PercentileMs(waits_us, 0.99));
+}
+
 // The figures of one second or of the whole run.
 struct Tally {
   uint64_t requests = 0;
   uint64_t reads = 0;
   uint64_t misses = 0;
-  std::vector<uint32_t> waits_us;
+  std::vector<uint32_t> get_waits_us;
+  std::vector<uint32_t> other_waits_us;
 
   void Add(const Tally& other) {
     requests += other.requests;
     reads += other.reads;
     misses += other.misses;
-    waits_us.insert(waits_us.end(), other.waits_us.begin(), other.waits_us.end());
+    std::ranges::copy(other.get_waits_us, std::back_inserter(get_waits_us));
+    std::ranges::copy(other.other_waits_us, std::back_inserter(other_waits_us));
   }
 
   void Print(double seconds) {
+    std::vector<uint32_t> waits_us = get_waits_us;
+    std::ranges::copy(other_waits_us, std::back_inserter(waits_us));
     const double miss_share =
         static_cast<double>(misses) / static_cast<double>(std::max<uint64_t>(reads, 1));
     std::printf(
         "{\"seconds\": %.3f, \"rate\": %.1f, \"p50_ms\": %.3f, \"p99_ms\": %.3f, "
-        "\"p999_ms\": %.3f, \"max_ms\": %.3f, \"hit_percent\": %.2f}\n",
+        "\"p999_ms\": %.3f, \"max_ms\": %.3f, \"hit_percent\": %.2f",
         seconds, static_cast<double>(requests) / seconds, PercentileMs(&waits_us, 0.5),
         PercentileMs(&waits_us, 0.99), PercentileMs(&waits_us, 0.999), PercentileMs(&waits_us, 1),
         100 * (1 - miss_share));
+    PrintMeanAndTail("get", &get_waits_us);
+    PrintMeanAndTail("other", &other_waits_us);
+    std::puts("}");
     std::fflush(stdout);
   }
 };
@@ -359,11 +381,15 @@ class Load {
 
   // Pipelines that are under way at the end are awaited, so a stall at the end counts in full.
   void Run() {
-    begin_ = second_begin_ = last_reply_ = Clock::now();
+    begin_ = next_due_ = second_begin_ = last_reply_ = Clock::now();
     for (Connection& c : connections_) OnIdle(&c);
     std::array<epoll_event, 64> events{};
-    while (busy_ > 0 || (options_.rate > 0 && !Ended(NextDue()))) {
-      const timespec timeout{.tv_sec = 0, .tv_nsec = StartDuePipelines().count()};
+    while (busy_ > 0 || (options_.rate > 0 && !Ended(next_due_))) {
+      timespec timeout{.tv_sec = 0, .tv_nsec = StartDuePipelines().count()};
+      if (options_.busy_poll != 0) {
+        timeout = {};
+        sched_yield();  // delay_relay may share the core.
+      }
       const int ready = epoll_pwait2(epoll_, events.data(), events.size(), &timeout, nullptr);
       if (ready < 0 && errno != EINTR) Fail("epoll_pwait2 failed");
       CloseSeconds(Clock::now());
@@ -400,9 +426,9 @@ class Load {
            (options_.requests > 0 && issued_ == options_.requests);
   }
 
-  Clock::time_point NextDue() const {
-    const uint64_t pipelines = issued_ / options_.pipeline;
-    return begin_ + std::chrono::nanoseconds(pipelines * 1'000'000'000 / options_.rate);
+  std::chrono::nanoseconds NextInterval() {
+    const double periods = options_.poisson != 0 ? std::exponential_distribution()(arrivals_) : 1;
+    return std::chrono::nanoseconds(static_cast<uint64_t>(periods * 1e9) / options_.rate);
   }
 
   // Returns the idle connections of the port that gets the next pipeline.
@@ -412,13 +438,14 @@ class Load {
   std::chrono::nanoseconds StartDuePipelines() {
     constexpr std::chrono::nanoseconds kLongestSleep = std::chrono::milliseconds(100);
     const Clock::time_point now = Clock::now();
-    while (!NextIdle().empty() && !Ended(NextDue())) {
-      const Clock::time_point due = NextDue();
+    while (!NextIdle().empty() && !Ended(next_due_)) {
+      const Clock::time_point due = next_due_;
       if (due > now) return std::min<std::chrono::nanoseconds>(due - now, kLongestSleep);
       Connection* const c = NextIdle().back();
       NextIdle().pop_back();
       StartPipeline(c);
       c->since = due;
+      next_due_ += NextInterval();
     }
     return kLongestSleep;
   }
@@ -486,7 +513,8 @@ class Load {
   void EndPipeline(Connection* c) {
     last_reply_ = Clock::now();
     const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(last_reply_ - c->since);
-    second_.waits_us.push_back(static_cast<uint32_t>(wait.count()));
+    auto& waits_us = c->read_keys[0] == kNotARead ? second_.other_waits_us : second_.get_waits_us;
+    waits_us.push_back(static_cast<uint32_t>(wait.count()));
     --busy_;
     OnIdle(c);
   }
@@ -499,8 +527,10 @@ class Load {
   std::vector<std::vector<Connection*>> idle_{options_.ports.size()};
   std::vector<char> buffer_ = std::vector<char>(size_t{256} << 10);
   uint64_t issued_ = 0;
-  size_t busy_ = 0;  // Counts the connections that await replies.
+  size_t busy_ = 0;               // Counts the connections that await replies.
+  std::minstd_rand arrivals_{1};  // NOLINT: the same times for each server
   Clock::time_point begin_;
+  Clock::time_point next_due_;
   Clock::time_point second_begin_;
   Clock::time_point last_reply_;
   Tally second_;

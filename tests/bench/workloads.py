@@ -6,6 +6,7 @@ CONNECTIONS = 50
 # Each request takes an idle connection, so there must be enough of them to cover a slow reply.
 FIXED_RATE_CONNECTIONS = 500
 SET, GET = ("1 SET {key} {value}",), ("1 GET {key}",)
+MIXED = ("9 GET {key}", *SET)
 HSET = ("1 HSET {key} field {value}",)
 CACHE = ("9 GET {key}", "1 SET {missed} {value} EX {ttl}")
 LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZREVRANGE board 0 9 WITHSCORES")
@@ -37,6 +38,8 @@ class Phase:
     With several nodes, a peer's client sends WAIT after each pipeline, unless `waits` is false. With `joins`, a further
     node joins after a third of the time.
     With `spread`, the connections go to all nodes of Kiwi, as behind one address, but still to a peer's primary.
+    `route` puts clients into the zone of every node. Kiwi's use their "own" node or "any" node, and a peer's use
+    its primary. `get_ratio` then limits the mean and the p99 of GET, relative to the first peer.
     With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
     beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     `share_of` names another phase, of whose throughput Kiwi must reach SHARE_OF_STRINGS.
@@ -59,6 +62,8 @@ class Phase:
     waits: bool = True
     joins: bool = False
     spread: bool = False
+    route: str = ""
+    get_ratio: float = 0
     load: float = 0
     rate: int = 0
     share_of: str = ""
@@ -71,7 +76,8 @@ class Phase:
 class Workload:
     """Phases that run in order on new servers. `kind` is "plain", "bullmq", "replacement" or "search".
 
-    With `slow_ms`, each sync and each message between two nodes takes that long. Only Kiwi can inject such faults.
+    With `sync_us`, each node has a simulated disk, whose syncs take between these two times. With `round_trip_us`, each
+    node is in a zone of its own.
     `peer` replaces the usual peers, whose packages lack JSON and search. With `alone`, Kiwi has no peer.
     """
     name: str
@@ -82,13 +88,10 @@ class Workload:
     kind: str = "plain"
     tls: bool = False
     nodes: int = 1
-    slow_ms: int = 0
+    sync_us: tuple = ()
+    round_trip_us: int = 0
     peer: str = ""
     alone: bool = False
-
-    @property
-    def kiwi_only(self):
-        return self.alone or self.slow_ms > 0
 
     def scaled(self, time, data):
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
@@ -134,10 +137,20 @@ def ordinary(mode):
         title = f"{mode.capitalize()}: {title}, {connections} connections, against {'WAIT 1' if waits else 'no WAIT'}"
         return Phase(title, commands, 100_000, seconds=8, waits=waits, spread=True, connections=connections)
     phases = [phase(title, commands, connections, waits)
-              for title, commands, waits in (("9 GETs to 1 SET", ("9 GET {key}", *SET), False),
+              for title, commands, waits in (("9 GETs to 1 SET", MIXED, False),
                                              ("SET", SET, False), ("SET", SET, True))
               for connections in (3, 48)]
     return Workload(f"three-{mode}", 3, (fill("", 100_000, 64), *phases), mode, nodes=3)
+
+
+def zones(mode, get_ratio=0, **disk):
+    """Returns the workload of three zones, with a node and clients in each."""
+    def phase(title, route, seconds=10, **target):
+        return Phase(title and f"{mode.capitalize()}: {title}", MIXED, 100_000, seconds=seconds, waits=False, rate=3000,
+                     connections=144, route=route, **target)
+    phases = (phase("", "own", 1), phase("clients use their zone's node", "own", get_ratio=get_ratio),
+              phase("clients use any node", "any"))
+    return Workload(f"zones-{mode}", 3, (fill("", 100_000, 64), *phases), mode, nodes=3, round_trip_us=1000, **disk)
 
 
 def tail(name, title, rounds, **where):
@@ -183,6 +196,8 @@ ZIPF = {"distribution": "zipf", "no_worse": ("hit_percent",)}
 WORKLOADS = (
     ordinary("durable"),
     ordinary("cache"),
+    zones("durable", get_ratio=0.2, sync_us=(1000, 2000)),
+    zones("cache"),
     Workload("fill-1gb", 2, (
         fill("Fill 1 GB with 1 KB values, pipeline 16", 1_000_000, **NO_STALL),
         Phase("SET 1,000 hot keys of that 1 GB, pipeline 16", SET, 1000, KB, 16, seconds=50, **NO_STALL))),
@@ -195,8 +210,9 @@ WORKLOADS = (
     Workload("set-4kb", 3, (Phase("SET 4 KB", SET, 50_000, 4 * KB, seconds=10, ratio=1.2),)),
     tail("tail-1", "SET 64 B at half load", 3),
     tail("tail-3", "SET 64 B at half load, three nodes", 3, nodes=3),
-    tail("tail-slow-1", "SET 64 B at half load, syncs of 1 ms", 1, slow_ms=1),
-    tail("tail-slow-3", "SET 64 B at half load, three nodes, syncs and links of 1 ms", 1, nodes=3, slow_ms=1),
+    tail("tail-slow-1", "SET 64 B at half load, syncs of 1 ms", 1, sync_us=(1000, 1000)),
+    tail("tail-slow-3", "SET 64 B at half load, three nodes, syncs and links of 1 ms", 1, nodes=3,
+         sync_us=(1000, 1000), round_trip_us=2000),
     Workload("set-100kb", 2, (Phase("SET 100 KB", SET, 2000, 100 * KB, seconds=8, ratio=1.2),)),
     Workload("get", 2, (
         fill("", 200_000),
