@@ -686,7 +686,7 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
   // A detached write decides from this node's users and definitions what it logs.
   if (batch.session().consistency().level == commands::ReadLevel::kLinearizable ||
       (request.command->spec->detached && request.command->Is(commands::kWrite)))
-    return !node_->is_leader() && LeaseCovers(batch, request);
+    return LeaseCovers(batch, request);
   const bool allowed = MayReadStale(batch.session());
   if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
   return allowed;
@@ -700,17 +700,27 @@ bool Admission::LeaseCovers(Batch& batch, const Request& request) const {
       command.Is(commands::kReadOnly) && !command.spec->detached &&
       !command.Is(commands::kScript | commands::kReadsKeyspace | commands::kBlocking) &&
       !batch.session().tracking().on();
-  const raft::Stripes stripes =
-      plain ? StripesOrAll(command, batch.ArgsOf(request), request.hashed_key()).bits()
-            : raft::kEveryStripe;
+  raft::HashSlots slots;
+  if (const keyspace::HashedKey* const key = request.hashed_key();
+      plain && IsOnlyKey(command, key)) {
+    slots = raft::HashSlots(&key->slot, 1);
+  } else if (plain) {
+    thread_local std::vector<uint16_t> found;
+    found.clear();
+    if (AppendKeySlots(command, batch.ArgsOf(request), &found)) slots = found;
+  }
+  keyspace::StripeSet stripes;
+  for (const uint16_t slot : slots) stripes.AddSlot(slot);
   // Any write may append to an event stream, without marking it. The rules are read after the
   // marks, because a new rule marks every stripe only until it is applied.
   const bool covered =
-      node_->LeaseCovers(stripes) && ((stripes & keyspace_.event_rules().stripes().bits()) == 0 ||
-                                      node_->LeaseCovers(raft::kEveryStripe));
-  recorder_->counters().Add(covered ? Counter::kFollowerReadsLocal
-                                    : Counter::kFollowerReadsFallback);
-  if (covered) batch.pass.read_grant = ReadGrant::kFollowerLease;
+      node_->LeaseCovers(slots) &&
+      ((stripes.bits() & keyspace_.event_rules().stripes().bits()) == 0 || node_->LeaseCovers({}));
+  if (!node_->is_leader()) {
+    recorder_->counters().Add(covered ? Counter::kFollowerReadsLocal
+                                      : Counter::kFollowerReadsFallback);
+  }
+  if (covered) batch.pass.read_grant = ReadGrant::kUnmarked;
   return covered;
 }
 

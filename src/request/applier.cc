@@ -29,6 +29,7 @@
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
 #include "raft/node/entry_codec.h"
+#include "raft/node/read_lease.h"
 #include "raft/node/replay_cost.h"
 #include "request/batch.h"
 #include "request/batch_runner.h"
@@ -53,6 +54,7 @@ using resp::ReplyWriter;
 namespace {
 
 static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
+static_assert(keyspace::kSlotsPerStripe == raft::ReadLease::kStripeSlots);
 
 constexpr char kExecName[] = "exec";
 
@@ -493,6 +495,11 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   if (why.empty()) return command;
   KIWI_LOG(kWarn, "command in the log has no effect index={} error=\"{}\"", progress_.index, why);
   return nullptr;
+}
+
+bool Applier::FindSlots(raft::ArgSpan args, std::vector<uint16_t>* slots) const {
+  const Command* const command = CommandTable::Get().Find(args);
+  return command != nullptr && AppendKeySlots(*command, args, slots);
 }
 
 bool Applier::ReserveMemory(uint64_t bytes) { return path_->memory.ReserveForwarded(bytes); }

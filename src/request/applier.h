@@ -20,6 +20,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -101,6 +102,7 @@ class Applier final : public raft::StateMachine {
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot() override;
   Status InstallSnapshot(raft::SnapshotStage& stage) override;
   Status CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const override;
+  bool FindSlots(raft::ArgSpan args, std::vector<uint16_t>* slots) const override;
   bool ReserveMemory(uint64_t bytes) override;
   void ReleaseMemory(uint64_t bytes) override;
   bool FreesMemory() const override;

@@ -302,10 +302,10 @@ enum class Step : uint8_t {
 // The grounds on which a batch may read this node's data:
 //   - kNone: the batch may not read yet.
 //   - kWeak: the connection accepts stale data.
-//   - kFollowerLease: a follower's lease has covered the last read, and only that one.
+//   - kUnmarked: a lease and its marks have covered the last read, and only that one.
 //   - kQuorum, kLease: a quorum or the leader's lease has proven that the data include all
 //     acknowledged writes.
-enum class ReadGrant : uint8_t { kNone, kWeak, kFollowerLease, kQuorum, kLease };
+enum class ReadGrant : uint8_t { kNone, kWeak, kUnmarked, kQuorum, kLease };
 
 // Whether the batch is waiting for its provisional login to be confirmed. If the wait fails, the
 // batch continues with the login unconfirmed (admission.h).

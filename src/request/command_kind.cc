@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
 
@@ -19,6 +20,22 @@ bool GrowsMuch(const commands::Command& command, commands::Args args) {
 }
 
 }  // namespace
+
+bool AppendKeySlots(const commands::Command& command, commands::Args args,
+                    std::vector<uint16_t>* slots) {
+  if (command.Is(commands::kAllStripes) || args.size() > kMaxStepsAtOnce ||
+      !commands::CommandTable::ArityOk(command, args.size()))
+    return false;
+  thread_local std::vector<int> positions;
+  positions.clear();
+  // KeyPositions would drop kUnnamedKeys.
+  const bool found = command.spec->find_keys != nullptr
+                         ? command.spec->find_keys(args, &positions)
+                         : commands::CommandTable::KeyPositions(command, args, &positions);
+  if (!found || std::ranges::count(positions, commands::kUnnamedKeys) != 0) return false;
+  for (const int i : positions) slots->push_back(KeySlot(args[static_cast<size_t>(i)]));
+  return true;
+}
 
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
                       commands::Args args, int db, const keyspace::AccessContext& access,

@@ -3,6 +3,8 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
+#include <vector>
 
 #include "base/thresholds.h"
 #include "commands/core/blocking.h"
@@ -63,14 +65,22 @@ inline std::string_view ElementHint(const commands::Command& command, commands::
   return last ? args.back() : std::string_view();
 }
 
+// Returns true if `key`, which is null or the key in args[1], is all that the call touches.
+inline bool IsOnlyKey(const commands::Command& command, const keyspace::HashedKey* key) {
+  return key != nullptr && command.spec->keys.last == 1 && command.spec->find_keys == nullptr &&
+         !command.Is(commands::kAllStripes);
+}
+
+// Appends the hash slots of the call's keys. Returns false, and appends nothing, if the call may
+// touch other keys too, is malformed, or has very many arguments.
+bool AppendKeySlots(const commands::Command& command, commands::Args args,
+                    std::vector<uint16_t>* slots);
+
 // Returns CommandTable::Stripes(command, args). `key` is null, or the key in args[1].
 inline keyspace::StripeSet StripesOfCall(const commands::Command& command, commands::Args args,
                                          const keyspace::HashedKey* key) {
-  const commands::CommandSpec& spec = *command.spec;
-  const bool only_key = key != nullptr && spec.keys.last == 1 && spec.find_keys == nullptr &&
-                        !command.Is(commands::kAllStripes);
-  return only_key ? keyspace::StripeSet::OfSlot(key->slot)
-                  : commands::CommandTable::Stripes(command, args);
+  return IsOnlyKey(command, key) ? keyspace::StripeSet::OfSlot(key->slot)
+                                 : commands::CommandTable::Stripes(command, args);
 }
 
 // Like StripesOfCall, but counts a call without keys as one on all stripes.

@@ -1,6 +1,7 @@
 // Followers ask for read leases, and read from their own state with a real raft::ReadLease. A wrong
 // lease shows only briefly, so the checks run after every step, whether or not a client reads.
 #include <algorithm>
+#include <vector>
 
 #include "raft/core/mutants.h"
 #include "raft/core/quorum.h"
@@ -8,6 +9,11 @@
 
 namespace kiwi::sim {
 namespace {
+
+// Two of the keys share a stripe.
+uint16_t SlotOfKey(size_t key) {
+  return static_cast<uint16_t>(key * raft::ReadLease::kStripeSlots / 2);
+}
 
 Violation HolderViolation(NodeId holder, const std::string& what) {
   return Violation("read lease: node " + std::to_string(holder) + " has one, but " + what);
@@ -63,9 +69,19 @@ void Simulation::MarkEntries(Node& node, const raft::Ready& ready) {
   if (ready.snapshot) node.lease->MarkAll(ready.snapshot->index);
   for (const Entry& entry : KIWI_MUTANT(kAckBeforeMark) ? ready.committed_entries : ready.entries) {
     raft::Stripes stripes = entry.type == raft::EntryType::kNormal ? 0 : raft::kEveryStripe;
-    for (const Record& record : RecordsOf(entry))
-      stripes |= record.write.global() ? raft::kEveryStripe : raft::Stripes{1} << record.write.key;
-    node.lease->Mark(entry.index, stripes, {.now_ms = static_cast<int64_t>(entry.index)});
+    const bool scans = (entry.index + node.id) % 4 != 0;  // Each node decides that for itself.
+    std::vector<uint16_t> slots;
+    for (const Record& record : RecordsOf(entry)) {
+      const uint16_t slot = SlotOfKey(record.write.key);
+      if (record.write.global()) {
+        stripes = raft::kEveryStripe;
+      } else if (scans) {
+        slots.push_back(slot);
+      } else {
+        stripes |= raft::Stripes{1} << (slot / raft::ReadLease::kStripeSlots);
+      }
+    }
+    node.lease->Mark(entry.index, stripes, {.now_ms = static_cast<int64_t>(entry.index)}, slots);
   }
   node.lease->OnAnswers(ready, OwnClockNs(node));
   node.lease->Update(*node.raw, node.machine.applied);
@@ -76,7 +92,8 @@ bool Simulation::ReadsLocally(const Node& node, size_t key) {
   const Machine& machine = node.machine;
   const LogIndex applied =
       KIWI_MUTANT(kUnmarkAtCommit) ? node.raw->commit_index() : machine.applied;
-  const bool marked = !node.lease->Unmarked(raft::Stripes{1} << key, applied);
+  const uint16_t slots[] = {SlotOfKey(key)};
+  const bool marked = !node.lease->Unmarked(slots, applied);
   report_.holder_reads_marked += marked;
   return !marked && (machine.Expired(key, machine.applied) ||
                      !machine.Expired(key, static_cast<LogIndex>(node.lease->newest_ms())));
@@ -85,14 +102,15 @@ bool Simulation::ReadsLocally(const Node& node, size_t key) {
 void Simulation::CheckHolders() {
   if (!profile_.read_leases) return;
   for (const auto& holder : nodes_) {
-    if (!HoldsLease(*holder)) continue;
+    const bool leads = holder->up && holder->missed_ticks == 0 && holder->raw->LeaseReadAllowed();
+    if (!leads && !HoldsLease(*holder)) continue;
     if (holder->raw->last_index() < newest_commit_)
       throw HolderViolation(holder->id, "lacks a committed entry");
     for (size_t key = 0; key < kKeys; ++key) {
       if (ReadsLocally(*holder, key) && holder->machine.View(key) != newest_.View(key))
         throw HolderViolation(holder->id, "would read key " + std::to_string(key) + " stale");
     }
-    CheckGrantor(*holder);
+    if (!leads) CheckGrantor(*holder);
   }
 }
 

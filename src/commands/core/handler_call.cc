@@ -19,15 +19,16 @@ constexpr bool kChecksKeys = false;
 constexpr bool kChecksKeys = true;
 #endif
 
-// Returns the keys that the handler may touch, which are the ones that ACL checks, or nullopt if
-// the handler is exempt from this restriction. Scripts and internal commands are exempt because the
-// handlers that they call are checked. MIGRATE is exempt because its thread may apply other entries
-// while it waits for the log.
+// Returns the keys that the handler may touch, which are the ones that ACL checks and whose slots
+// an entry marks, or nullopt if the handler is exempt from this restriction. Scripts are exempt
+// because the handlers that they call are checked, and internal commands if they mark everything.
+// MIGRATE is exempt because its thread may apply other entries while it waits for the log.
 [[maybe_unused]] keyspace::DeclaredKeys::Keys CheckedKeys(const Command& command, Args args) {
   std::vector<KeyUse> uses;
   FindKeyUses(command, args, &uses);
-  const bool on_keys = command.Is(kWrite | kReadOnly) && !(command.Is(kAllStripes) && uses.empty());
-  if ((!on_keys && uses.empty()) || command.Is(kScript | kInternal) ||
+  const bool on_keys = command.Is(kWrite | kReadOnly) && !command.Is(kAllStripes | kInternal);
+  const bool locks_all = CommandTable::Stripes(command, args).bits() == ~uint64_t{0};
+  if ((!on_keys && uses.empty()) || command.Is(kScript) || (command.Is(kInternal) && locks_all) ||
       command.Is(Special::kMigrate) || !OptionThatReadsAnyKey(command, args).empty()) {
     return std::nullopt;
   }

@@ -57,6 +57,8 @@
   X(kHolderIgnoresSkew, "a holder counts its lease as if its clock could not be slow")            \
   X(kHolderWithoutBarrier, "a read lease takes effect before its index is applied")               \
   X(kAckBeforeMark, "an entry marks its stripes only after it is acknowledged")                   \
+  X(kSlotMarkMissing, "an entry marks only the slot of its first key")                            \
+  X(kStripeMarkIgnored, "a read looks only at the marks of slots")                                \
   X(kUnmarkAtCommit, "a mark ends when its entry commits, not when it is applied")                \
   X(kHolderIgnoresClock, "a holder ignores the timestamps of unapplied entries")                  \
   X(kHolderIgnoresGlobal, "an entry that concerns all keys marks no stripe")                      \

@@ -46,7 +46,7 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
       entry_clock_(clock, options.clock),
       checkpoints_(options_, machine, clock),
       writer_(options_, log, clock),
-      reads_(options_, &applied_, clock),
+      reads_(options_, machine, &applied_, clock),
       proposer_(options_, {.machine = machine,
                            .clock = clock,
                            .entry_clock = &entry_clock_,
@@ -218,8 +218,8 @@ bool Node::FreshWithin(int64_t staleness_ns) {
 }
 
 // While the log cannot be written, expired keys stay readable, which a lease must not allow.
-bool Node::LeaseCovers(Stripes stripes) {
-  return !storage_failed() && KeepFresh(reads_.CheckLease(stripes));
+bool Node::LeaseCovers(HashSlots slots) {
+  return !storage_failed() && KeepFresh(reads_.CheckLease(slots));
 }
 
 int64_t Node::StopLeasing() {

@@ -160,9 +160,10 @@ class Node {
   // `staleness_ns` ago. May send a ReadIndex request in the background, so that later calls can
   // return true as well.
   bool FreshWithin(int64_t staleness_ns);
-  // Returns true if this follower's lease lets a linearizable read of `stripes` run now. The result
-  // holds for one request, which must have arrived, and must use ReceivedTimeMs.
-  bool LeaseCovers(Stripes stripes);
+  // Returns true if this node's lease lets a linearizable read of `slots` run now; no slots stand
+  // for the whole state. The result holds for one request, which must have arrived, and must use
+  // ReceivedTimeMs.
+  bool LeaseCovers(HashSlots slots);
   // Returns the timestamp of the newest entry in the log. Keys that expire by then are due.
   int64_t ReceivedTimeMs() const { return reads_.lease().newest_ms(); }
   // Stops asking for read leases. Returns the monotonic time until which this node should keep

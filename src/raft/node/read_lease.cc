@@ -8,23 +8,30 @@
 
 namespace kiwi::raft {
 
-bool ReadLease::Unmarked(Stripes stripes, LogIndex applied) const {
-  if (any_.load(std::memory_order_acquire) <= applied) return true;
-  if (stripes == kEveryStripe || every_.load(std::memory_order_acquire) > applied) return false;
-  for (; stripes != 0; stripes &= stripes - 1) {
-    if (marks_[std::countr_zero(stripes)].load(std::memory_order_acquire) > applied) return false;
-  }
-  return true;
+bool ReadLease::Unmarked(HashSlots slots, LogIndex applied) const {
+  const auto pending = [applied](const std::atomic<LogIndex>& mark) {
+    return mark.load(std::memory_order_acquire) > applied;
+  };
+  if (!pending(any_)) return true;
+  if (slots.empty() || pending(every_)) return false;
+  return std::ranges::none_of(slots, [&](uint16_t slot) {
+    return pending(slot_marks_[slot]) ||
+           (pending(stripe_marks_[slot / kStripeSlots]) && !KIWI_MUTANT(kStripeMarkIgnored));
+  });
 }
 
 int64_t ReadLease::newest_ms() const {
   return KIWI_MUTANT(kHolderIgnoresClock) ? 0 : newest_ms_.load(std::memory_order_acquire);
 }
 
-void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time) {
+void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time, HashSlots slots) {
   if (index <= any_.load(std::memory_order_relaxed)) [[unlikely]] {
     // The log was truncated. The marks of its old end could keep reads waiting for long.
-    for (std::atomic<LogIndex>& mark : marks_) mark = std::min(mark.load(), index);
+    const auto clamp = [index](std::atomic<LogIndex>& mark) {
+      if (mark.load(std::memory_order_relaxed) > index) mark = index;
+    };
+    std::ranges::for_each(stripe_marks_, clamp);
+    std::ranges::for_each(slot_marks_, clamp);
     MarkAll(index);
   }
   // A new Unix offset changes the absolute expiry time of every key.
@@ -33,9 +40,13 @@ void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time) {
     if (std::exchange(unix_offset_ms_, time.unix_offset_ms) != time.unix_offset_ms)
       stripes = kEveryStripe;
   }
+  for (const uint16_t slot : slots) {
+    slot_marks_[slot].store(index, std::memory_order_release);
+    if (KIWI_MUTANT(kSlotMarkMissing)) break;
+  }
   if (stripes != kEveryStripe) {
     for (; stripes != 0; stripes &= stripes - 1)
-      marks_[std::countr_zero(stripes)].store(index, std::memory_order_release);
+      stripe_marks_[std::countr_zero(stripes)].store(index, std::memory_order_release);
   } else if (!KIWI_MUTANT(kHolderIgnoresGlobal)) {
     every_.store(index, std::memory_order_release);
   }

@@ -2,8 +2,10 @@
 //
 // While the lease lasts, the follower's log has every committed entry (core/read_lease.cc). But an
 // entry may be committed, and visible on other nodes, before it is applied here. So each entry
-// marks its stripes before it is acknowledged, and a read is local only if no unapplied entry has
-// marked the stripes of its keys.
+// marks the hash slots of its keys, or their whole stripes, before the leader hears of its arrival.
+// A read is local only if no unapplied entry has marked its keys.
+//
+// A leader marks its entries before it sends or stores them, so the marks work under its lease too.
 //
 // Times are nanoseconds of this node's monotonic clock.
 #pragma once
@@ -12,27 +14,36 @@
 #include <atomic>
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <vector>
 
+#include "base/hash.h"
 #include "raft/core/core.h"
 #include "raft/node/entry_codec.h"
 
 namespace kiwi::raft {
 
+// Hash slots (KeySlot), in any order and possibly repeated.
+using HashSlots = std::span<const uint16_t>;
+
 class ReadLease {
  public:
+  static constexpr int kStripeSlots = kSlotCount / 64;  // A stripe is a range of this many slots.
+
   // --- For any thread ---
   // A read is linearizable if, after its arrival and in this order, end_ns() is read, Unmarked
   // returns true, and the clock shows less than that end. It must treat the keys that have expired
   // by newest_ms() as due (keyspace/due_keys.h).
   int64_t end_ns() const { return end_ns_.load(std::memory_order_acquire); }  // 0 without a lease
-  bool Unmarked(Stripes stripes, LogIndex applied) const;
+  // `slots` is empty for a read that may depend on more than its keys.
+  bool Unmarked(HashSlots slots, LogIndex applied) const;
   // Returns the timestamp of the newest entry. Applying it may expire the keys of any stripe.
   int64_t newest_ms() const;
 
   // --- Under the core's lock ---
-  // Call for each entry that enters the log, before it is acknowledged.
-  void Mark(LogIndex index, Stripes stripes, const EntryTime& time);
+  // Call for each entry that enters the log, before the messages of its Ready are sent. Each key
+  // that the entry may change must be in `stripes` or in `slots`.
+  void Mark(LogIndex index, Stripes stripes, const EntryTime& time, HashSlots slots = {});
   // Call for a snapshot, and for the end of the log with which the node starts.
   void MarkAll(LogIndex index);
   // Notes a call of Core::ReadIndex that wants a lease. `now_ns` must be read before it.
@@ -52,10 +63,12 @@ class ReadLease {
 
   std::atomic<int64_t> end_ns_{0};
   std::atomic<int64_t> newest_ms_{0};
-  // Each mark is the index of the last entry that concerns: any stripe, every stripe, this stripe.
+  // Each mark is the index of the last entry that concerns: anything, everything, this whole
+  // stripe, this slot.
   std::atomic<LogIndex> any_{0};
   std::atomic<LogIndex> every_{0};
-  std::array<std::atomic<LogIndex>, 64> marks_{};
+  std::array<std::atomic<LogIndex>, 64> stripe_marks_{};
+  std::vector<std::atomic<LogIndex>> slot_marks_ = std::vector<std::atomic<LogIndex>>(kSlotCount);
 
   std::vector<Grant> grants_;
   Term term_ = 0;

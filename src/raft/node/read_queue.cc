@@ -1,7 +1,11 @@
 #include "raft/node/read_queue.h"
 
 #include <algorithm>
+#include <string_view>
 #include <utility>
+
+#include "base/thresholds.h"
+#include "raft/node/entry_codec.h"
 
 namespace kiwi::raft {
 
@@ -111,19 +115,25 @@ ReadIndexTracker::Freshness ReadIndexTracker::Fresh(bool refresh_due) {
   return refresh ? Freshness::kRefreshDue : Freshness::kFresh;
 }
 
-ReadIndexTracker::Freshness ReadIndexTracker::CheckLease(Stripes stripes) {
-  if (!follower_leases()) return Freshness::kStale;
+ReadIndexTracker::Freshness ReadIndexTracker::CheckLease(HashSlots slots) {
+  const int64_t leader_end_ns = read_until_ns_.load(std::memory_order_acquire);
+  const bool leads = leader_end_ns != 0;
+  if (!leads && !follower_leases()) return Freshness::kStale;
   if (lease_reads_.load(std::memory_order_relaxed) < kReadsForLease)
     lease_reads_.fetch_add(1, std::memory_order_relaxed);
-  const int64_t end_ns = lease_.end_ns();
-  if (end_ns == 0 || !lease_.Unmarked(stripes, applied_->index())) return Freshness::kStale;
-  const int64_t left_ns = end_ns - clock_->MonotonicNs();
-  return left_ns > 0 ? Fresh(/*refresh_due=*/left_ns < kRenewBeforeEndNs) : Freshness::kStale;
+  const int64_t end_ns = leads ? leader_end_ns : lease_.end_ns();
+  if (end_ns == 0 || !lease_.Unmarked(slots, applied_->index())) return Freshness::kStale;
+  const int64_t now_ns = clock_->MonotonicNs();
+  if (now_ns >= end_ns) return Freshness::kStale;
+  return Fresh(/*refresh_due=*/!leads && end_ns - now_ns < kRenewBeforeEndNs);
+}
+
+bool ReadIndexTracker::ReadsOften() const {
+  return read_often_ || lease_reads_.load(std::memory_order_relaxed) >= kReadsForLease;
 }
 
 bool ReadIndexTracker::WantsLease() const {
-  return follower_leases() && !leasing_stopped_.load() &&
-         (read_often_ || lease_reads_.load(std::memory_order_relaxed) >= kReadsForLease);
+  return follower_leases() && !leasing_stopped_.load() && ReadsOften();
 }
 
 std::optional<int64_t> ReadIndexTracker::StopLeasing() {
@@ -154,11 +164,39 @@ void ReadIndexTracker::Ask(Core& core) {
   lease_asked_ns_ = now_ns;
 }
 
+// Fills scanned_slots_ with the slots of all keys in the entry. Returns false if some are unknown,
+// or if the entry is too large to scan under the core's lock.
+bool ReadIndexTracker::ScanSlots(const Entry& entry) {
+  std::string_view in = entry.bytes();
+  Envelope envelope;
+  if (in.size() > kMaxBytesOnLoop || !ReadEnvelope(&in, &envelope).ok()) return false;
+  RecordReader reader;
+  scanned_slots_.clear();
+  const auto add = [this](const CommandRecord& command) {
+    return machine_->FindSlots(command.args, &scanned_slots_) &&
+           scanned_slots_.size() <= kMaxKeysAtOnce;
+  };
+  while (reader.Next(&in)) {
+    if (reader.kind() == RecordKind::kCommand && !add(reader.command())) return false;
+    if (reader.kind() != RecordKind::kTransaction) continue;
+    const TransactionRecord& transaction = reader.transaction();
+    for (size_t i = 0; i < transaction.command_count; ++i) {
+      if (!add(transaction.commands[i])) return false;
+    }
+  }
+  return reader.status().ok() && !scanned_slots_.empty();
+}
+
 void ReadIndexTracker::OnReady(const Ready& ready) {
   if (ready.snapshot) lease_.MarkAll(ready.snapshot->index);
   for (const Entry& entry : ready.entries) {
     const Envelope envelope = EnvelopeOf(entry);
-    lease_.Mark(entry.index, envelope.stripes, envelope.time);
+    // An entry with kEveryStripe may change more than the keys that it names.
+    if (envelope.stripes != kEveryStripe && ReadsOften() && ScanSlots(entry)) {
+      lease_.Mark(entry.index, /*stripes=*/0, envelope.time, scanned_slots_);
+    } else {
+      lease_.Mark(entry.index, envelope.stripes, envelope.time);
+    }
   }
   if (ready.read_states.empty() && ready.read_tokens_dropped.empty()) return;
   lease_.OnAnswers(ready, clock_->MonotonicNs());

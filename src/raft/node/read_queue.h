@@ -125,8 +125,9 @@ struct FinishedReads {
 class ReadIndexTracker {
  public:
   // The collaborators must outlive the tracker.
-  ReadIndexTracker(const NodeOptions& options, const AppliedState* applied, Clock* clock)
-      : options_(options), applied_(applied), clock_(clock) {
+  ReadIndexTracker(const NodeOptions& options, const StateMachine* machine,
+                   const AppliedState* applied, Clock* clock)
+      : options_(options), machine_(machine), applied_(applied), clock_(clock) {
     SetOptions(options);
   }
 
@@ -144,9 +145,9 @@ class ReadIndexTracker {
   // Tells whether this node has applied all writes that were acknowledged more than `staleness_ns`
   // ago.
   Freshness CheckFreshness(int64_t staleness_ns);
-  // Tells whether this follower's lease covers a client's read of `stripes` that has already
-  // arrived. Each call counts towards the rate at which the follower asks for leases.
-  Freshness CheckLease(Stripes stripes);
+  // Tells whether this node's lease, as leader or follower, covers a client's read of `slots` that
+  // has already arrived. Frequent calls make the node mark slots, and a follower ask for leases.
+  Freshness CheckLease(HashSlots slots);
   const ReadLease& lease() const { return lease_; }
   // Stops asking for leases for good. Returns when this node last asked, if it has.
   std::optional<int64_t> StopLeasing();
@@ -167,7 +168,7 @@ class ReadIndexTracker {
   // Asks the core for the index that new reads must see. The core must have received all due ticks,
   // because it measures its lease in ticks.
   void Ask(Core& core);
-  // Call before the Ready's entries can be acknowledged.
+  // Call before the Ready's messages are sent or its entries are stored.
   void OnReady(const Ready& ready);
   void OnOpened(LogIndex last_index) { lease_.MarkAll(last_index); }
   // Publishes the commit index and the lease. `tick_base_ns` is the monotonic time of tick 0.
@@ -187,9 +188,12 @@ class ReadIndexTracker {
   static constexpr int64_t kWhileVotingAlone = kAlways - 1;
 
   Freshness Fresh(bool refresh_due);
+  bool ReadsOften() const;
   bool WantsLease() const;
+  bool ScanSlots(const Entry& entry);
 
   const NodeOptions& options_;
+  const StateMachine* const machine_;
   const AppliedState* const applied_;
   Clock* const clock_;
   std::atomic<ReadMode> mode_{ReadMode::kLease};
@@ -205,6 +209,7 @@ class ReadIndexTracker {
 
   // Guarded by the core's lock.
   ReadQueue queue_;
+  std::vector<uint16_t> scanned_slots_;
   int64_t period_end_ns_ = 0;
   bool read_often_ = false;  // in the last period
   bool has_lease_ = false;

@@ -9,6 +9,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/function_ref.h"
 #include "base/status.h"
@@ -126,6 +127,11 @@ class StateMachine {
   virtual Status CheckForwarded(const RecordReader& /*record*/, uint64_t /*feature_level*/) const {
     return {};
   }
+
+  // Appends the hash slots of the keys that a logged command may change, or returns false if they
+  // are unknown. Local reads rely on this (read_lease.h). A command that changes anything else
+  // that reads see must be proposed with kEveryStripe. Thread-safe; must not block.
+  virtual bool FindSlots(ArgSpan /*args*/, std::vector<uint16_t>* /*slots*/) const { return false; }
 
   // Reserves memory for a forwarded proposal's growth(), or returns false if there is not enough.
   // The caller must call ReleaseMemory when the proposal ends. Both methods are thread-safe, and

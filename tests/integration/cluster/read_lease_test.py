@@ -18,6 +18,7 @@ from testing.cluster import STEADY, join
 from testing.exposition import get, scrape, value
 from testing.leases import Holder, Renewer
 from testing.resp import encode, error_of, ok
+from testing.server import FAULTS
 from testing.shards import ENDED, key_slot, migrate_command, migrations
 from testing.wait import wait_until
 
@@ -36,7 +37,7 @@ def delay(leader, follower):
 
 
 def repeat(what, attempt, times=1):
-    """Calls attempt() with new keys until it has returned true `times` times. Two keys may share a stripe."""
+    """Calls attempt() with new keys until it has returned true `times` times. Two keys may share a slot."""
     for _ in range(times):
         wait_until(what, lambda: attempt(f"key:{next(ATTEMPTS)}"), pause=0)
 
@@ -80,7 +81,7 @@ def test_a_durable_cluster_has_leases_only_if_both_nodes_enable_them(start_clust
 
 
 # Each case has the writes that change the key from "old", the reads, the last reply, and whether the writes leave other
-# stripes unmarked. The scripts do not declare their key.
+# slots unmarked. The scripts do not declare their key.
 GET, SET = ["GET {}"], ["SET {} new"]
 CASES = {
     "a plain read": (SET, GET, b"new", True),
@@ -91,6 +92,11 @@ CASES = {
     "the second key of a write": (["MSET {}:first 1 {} new"], GET, b"new", True),
     "the second write of a pipeline": (["SET {}:first 1", *SET], GET, b"new", True),
     "a write in a transaction": (["MULTI", *SET, "EXEC"], GET, b"new", True),
+    "the second write of a transaction": (["MULTI", "SET {}:first 1", *SET, "EXEC"], GET, b"new", True),
+    "the target of a write": (["SET {}:first new", "RENAME {}:first {}"], GET, b"new", True),
+    "a key after an option": (["SORT unwritten:list STORE {}"], GET, None, True),
+    "a key that a read does not name": (SET, ["SORT_RO blank BY nosort GET *{}"], [b"new"], True),
+    "a write that is too large to scan": (["MSET {}:first " + "x" * 70_000 + " {} new"], GET, b"new", True),
     "a write in a script": (["EVAL redis.call('SET',ARGV[1],'new') 0 {}"], GET, b"new", False),
     "FLUSHALL": (["FLUSHALL"], GET, None, False),
     "SWAPDB": (["SWAPDB 0 1"], GET, None, False),
@@ -107,7 +113,7 @@ def test_a_holder_sees_every_acknowledged_write(start_cluster):
     leader, (follower, other) = cluster.leader(), cluster.followers()
 
     def attempt(key):
-        ok(writer.command("SET", key, "old"))
+        ok(writer.pipeline([("SADD", "blank", ""), ("SET", key, "old")])[-1])
         assert holder.read(("GET", key)) == [b"old"], name
         holder.await_lease()
         ok(writer.pipeline(for_key(key, writes))[-1])
@@ -123,8 +129,48 @@ def test_a_holder_sees_every_acknowledged_write(start_cluster):
                     repeat(f"{name} meets a lease and a mark", attempt)
 
 
+def neighbour(key):
+    """Returns a key of another slot in the same stripe."""
+    return next(other for other in map(str, itertools.count()) if 0 < key_slot(other) ^ key_slot(key) < 256)
+
+
+def test_a_write_leaves_the_other_slots_of_its_stripe_readable(start_cluster):
+    cluster = start_cluster(CACHE)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    delay(leader, follower)
+
+    def attempt(key):
+        near = neighbour(key)
+        holder.await_lease()
+        ok(writer.command("SET", key, "new"))
+        assert holder.read(("GET", near), ("EXISTS", "unwritten", near), ("GET", key)) == [None, 0, b"new"]
+        return (holder.local, holder.fallback) == (2, 1)
+
+    with Holder(follower) as holder, leader.client() as writer:
+        repeat("only the read of the written key asks the leader", attempt)
+
+
+def test_a_leader_that_lags_behind_its_commits_reads_unmarked_keys(start_cluster):
+    """The followers commit the write, and the leader applies it only after its own slow sync."""
+    cluster = start_cluster(DURABLE | FAULTS)
+
+    def attempt(key):
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        with leader.client() as reader:
+            ok(reader.command("SET", key, "old"))
+            ok(reader.command("FAULT.INJECT", "slow-disk", 300))
+            ok(follower.command("SET", key, "new"))
+            replies = reader.pipeline([("GET", "unwritten"), ("CLIENT", "CONSISTENCY", "ANY"), ("GET", key),
+                                       ("CLIENT", "CONSISTENCY", "LINEARIZABLE"), ("GET", key)])
+            ok(reader.command("FAULT.CLEAR"))
+        assert replies[-1] == b"new"
+        return replies[2] == b"old"
+
+    repeat("the first read has not waited for the write", attempt)
+
+
 def test_a_holder_sees_the_event_of_an_acknowledged_write(start_cluster):
-    """The write marks only the stripe of its key."""
+    """The write marks only the slot of its key."""
     cluster = start_cluster(CACHE)
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(leader.command("EVENTS", "ADD", "log", "PREFIX", "key:", "ON", "set", "MAXLEN", 1))

@@ -1,4 +1,4 @@
-// What the simulator does not reach: it has three stripes, no Unix offset, and no HoldMonitor.
+// What the simulator does not reach: it has three slots, no Unix offset, and no HoldMonitor.
 #include "raft/node/read_lease.h"
 
 #include <gtest/gtest.h>
@@ -11,17 +11,20 @@ namespace {
 
 constexpr Stripes kFirstStripe = 1;
 constexpr Stripes kLastStripe = Stripes{1} << 63;
+constexpr uint16_t kLowestSlot[] = {0};
+constexpr uint16_t kHighestSlot[] = {kSlotCount - 1};
+constexpr uint16_t kOuterSlots[] = {0, kSlotCount - 1};
 
 TEST(ReadLease, EntryMarksItsStripesUntilItIsApplied) {
   ReadLease lease;
   lease.Mark(1, 0, {.now_ms = 10});
   lease.Mark(2, kLastStripe, {.now_ms = 11});
-  EXPECT_TRUE(lease.Unmarked(kFirstStripe, 1));
-  EXPECT_FALSE(lease.Unmarked(kFirstStripe | kLastStripe, 1));
-  EXPECT_TRUE(lease.Unmarked(kEveryStripe, 2));
+  EXPECT_TRUE(lease.Unmarked(kLowestSlot, 1));
+  EXPECT_FALSE(lease.Unmarked(kOuterSlots, 1));
+  EXPECT_TRUE(lease.Unmarked({}, 2));
 
   lease.Mark(3, 0, {.now_ms = 12});
-  EXPECT_FALSE(lease.Unmarked(kEveryStripe, 2)) << "the entry advances the clock";
+  EXPECT_FALSE(lease.Unmarked({}, 2)) << "the entry advances the clock";
   EXPECT_EQ(lease.newest_ms(), 12);
 }
 
@@ -29,18 +32,18 @@ TEST(ReadLease, NewUnixOffsetMarksEveryStripe) {
   ReadLease lease;
   lease.Mark(1, kLastStripe, {.now_ms = 10, .unix_offset_ms = 5});
   lease.Mark(2, kLastStripe, {.now_ms = 11, .unix_offset_ms = 5});
-  EXPECT_TRUE(lease.Unmarked(kFirstStripe, 1));
+  EXPECT_TRUE(lease.Unmarked(kLowestSlot, 1));
   lease.Mark(3, kLastStripe, {.now_ms = 12, .unix_offset_ms = 900});
-  EXPECT_FALSE(lease.Unmarked(kFirstStripe, 2));
+  EXPECT_FALSE(lease.Unmarked(kLowestSlot, 2));
 }
 
 TEST(ReadLease, TruncationClampsTheMarks) {
   ReadLease lease;
-  lease.Mark(9, kLastStripe, {});
+  lease.Mark(9, kLastStripe, {}, kHighestSlot);
   lease.Mark(4, kFirstStripe, {});
   lease.Mark(5, kFirstStripe, {});
-  EXPECT_TRUE(lease.Unmarked(kLastStripe, 4));
-  EXPECT_FALSE(lease.Unmarked(kFirstStripe, 4));
+  EXPECT_TRUE(lease.Unmarked(kHighestSlot, 4));
+  EXPECT_FALSE(lease.Unmarked(kLowestSlot, 4));
 }
 
 // Node 1 leads, node 2 completes the quorum, and node 3 holds a lease.
