@@ -28,6 +28,7 @@
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
+#include "raft/core/message.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/read_lease.h"
 #include "raft/node/replay_cost.h"
@@ -55,6 +56,7 @@ namespace {
 
 static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
 static_assert(keyspace::kSlotsPerStripe == raft::ReadLease::kStripeSlots);
+static_assert(keyspace::kLevelOfVersion12 == raft::kReceiptFeatureLevel);
 
 constexpr char kExecName[] = "exec";
 

@@ -112,6 +112,7 @@ void Simulation::StartNode(Node& node) {
   if (!raw.ok()) throw Violation("restart: " + raw.status().ToString());
   node.raw = std::move(*raw);
   node.raw->SetLeaseReads(profile_.read_leases || options.random_seed % 2 == 0);
+  node.raw->SetReceipts(options.random_seed % 4 != 0);
   node.lease = std::make_unique<raft::ReadLease>();
   node.lease->MarkAll(node.raw->last_index());
   node.lease_tokens.clear();
@@ -272,7 +273,10 @@ void Simulation::Pump(Node& node) {
     OnReadStates(node, ready);
     CheckHandedOut(node, ready);
     node.proposer->OnReady(ready);
+    const bool receipt =
+        std::ranges::count(ready.messages, MessageType::kReceipt, &Message::type) != 0;
     for (Message& m : ready.messages) SendFrom(node, std::move(m));
+    if (receipt && profile_.crash_points && Rare(30)) return LoseReceived(node);
     if (CrashPoint(node, &report_.crash_before_write)) return;
     for (Entry& e : ready.committed_entries) node.to_apply.push_back(std::move(e));
     const uint64_t number = ready.number;

@@ -87,6 +87,14 @@ void Simulation::MarkEntries(Node& node, const raft::Ready& ready) {
   node.lease->Update(*node.raw, node.machine.applied);
 }
 
+// Crashes a holder that has just sent a receipt. Its next grant may arrive before the lost entries.
+void Simulation::LoseReceived(Node& holder) {
+  ++report_.crash_after_receipt;
+  CrashNode(holder, /*restart=*/true);
+  holder.lost_type = raft::MessageType::kAppend;
+  holder.lost_until = now_ + random_.Below(100000);
+}
+
 // A key that is due would be deleted through the log first.
 bool Simulation::ReadsLocally(const Node& node, size_t key) {
   const Machine& machine = node.machine;
@@ -123,6 +131,9 @@ void Simulation::CheckGrantor(const Node& holder) const {
     if (node->raw->term() < holder.raw->term()) continue;
     if (const char* const why = raft::NodeInvariants::DisregardsHolder(*node->raw, holder.id))
       throw HolderViolation(holder.id, std::string("its leader ") + why);
+    const auto progress = std::ranges::find(node->raw->progress(), holder.id, &raft::Progress::id);
+    if (progress != node->raw->progress().end() && progress->received > holder.raw->last_index())
+      throw HolderViolation(holder.id, "its leader trusts a receipt for a lost entry");
   }
   // The holder's membership is the leader's, because it has applied the index of its grant.
   if (!IsPromised(holder.raw->membership(), raft::kNoNode))

@@ -88,6 +88,7 @@ namespace kiwi::sim {
   X(reads_by_lease, 100)            \
   X(reads_by_follower, 50)          \
   X(reads_by_holder, 1000)          \
+  X(crash_after_receipt, 20)        \
   X(holder_reads_marked, 10000)     \
   X(commits_held, 50)               \
   X(clogged_types, 20)              \

@@ -278,6 +278,7 @@ class Simulation {
   void TickLeases(Node& node);
   void CheckHoldsEnd(Node& leader);
   void MarkEntries(Node& node, const raft::Ready& ready);
+  void LoseReceived(Node& holder);
   bool ReadsLocally(const Node& node, size_t key);
   void CheckHolders();
   void CheckGrantor(const Node& holder) const;

@@ -161,6 +161,9 @@ class Core {
   Result<uint64_t> ReadIndex(bool wants_lease = false);
   // Returns false if this node must drop its read lease. It must also do so when its term changes.
   bool MayHoldLease() const;
+  // While enabled, a holder reports entries before they are durable, so that commits do not wait
+  // for its disk. All members must know MessageType::kReceipt.
+  void SetReceipts(bool on) { receipts_ = on; }
   // Entries that a quorum has, but that wait for the holder of a read lease.
   struct HeldCommit {
     LogIndex index = 0;  // the last such entry, or 0
@@ -406,6 +409,8 @@ class Core {
   uint64_t GrantLease(const Message& request);
   bool MayGrantLease(const Progress& pr) const;
   LogIndex HoldBack(LogIndex quorum_index);
+  void SendReceipt(LogIndex index);
+  void HandleReceipt(const Message& m);
   void TickHolds();
   bool LeasesDrained() const { return hold_end_ == 0; }
   int64_t HeldLeaseNs(uint64_t granted_ms) const;
@@ -518,6 +523,8 @@ class Core {
   uint64_t round_ = 0;
   bool round_wanted_ = false;
   bool lease_reads_ = false;
+  bool receipts_ = false;
+  uint64_t receipts_end_ = 0;    // Until about this tick, commits may wait for this follower.
   Ring<SentRound> sent_rounds_;  // the first heartbeat round of each recent tick
   uint64_t lease_end_ = 0;       // tick at which the lease expires; 0 without a lease
 

@@ -30,8 +30,10 @@ enum class MessageType : uint8_t {
   kRecoveryResponse,
   kDiverged,  // The leader lacks the follower's last committed entry (divergence.cc).
   kCommit,    // The commit index has advanced, and no append carries it. Not acknowledged.
+  kReceipt,   // A lease holder has the log up to `index`, but not durably yet (read_lease.cc).
 };
-inline constexpr MessageType kLastMessageType = MessageType::kCommit;
+inline constexpr MessageType kLastMessageType = MessageType::kReceipt;
+inline constexpr uint64_t kReceiptFeatureLevel = 3;
 
 struct Message {
   MessageType type = MessageType::kHeartbeat;
@@ -46,7 +48,7 @@ struct Message {
   //   last committed entry.
   LogIndex index = 0;
   Term log_term = 0;
-  LogIndex commit = 0;
+  LogIndex commit = 0;  // in a kReadIndexResponse with a lease: the leader's last index
   std::vector<Entry> entries;
   SnapshotMeta snapshot;
   bool reject = false;       // in kHeartbeatResponse: the follower has diverged

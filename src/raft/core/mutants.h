@@ -56,6 +56,8 @@
   X(kHolderCountsFromAnswer, "a read lease begins at the answer, not at the request")             \
   X(kHolderIgnoresSkew, "a holder counts its lease as if its clock could not be slow")            \
   X(kHolderWithoutBarrier, "a read lease takes effect before its index is applied")               \
+  X(kGrantTrustsOldReceipt, "a grant trusts the receipts from before the holder's restart")       \
+  X(kReceiptCounts, "a receipt counts towards the quorum")                                        \
   X(kAckBeforeMark, "an entry marks its stripes only after it is acknowledged")                   \
   X(kSlotMarkMissing, "an entry marks only the slot of its first key")                            \
   X(kStripeMarkIgnored, "a read looks only at the marks of slots")                                \

@@ -6,6 +6,7 @@
 //   snapshot   the follower needs compacted entries: it gets none until it has a snapshot
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 
 #include "raft/core/ring.h"
@@ -68,6 +69,8 @@ struct Progress {
   // Records an append with entries up to `last`. For an empty append, last == next - 1.
   void OnSend(LogIndex last, uint64_t bytes);
   bool Paused() const;
+  // Returns the index up to which the follower's read lease lets the leader commit.
+  LogIndex marked() const { return std::max(match, received); }
 
   NodeId id;
   LogIndex match = 0;
@@ -94,8 +97,9 @@ struct Progress {
   uint64_t acked_round = 0;  // latest heartbeat round that the follower has answered
   // The follower has promised to stay out of elections until this tick of the leader's clock.
   uint64_t promise_end = 0;
-  // The follower may hold a read lease until this tick, so no commit passes `match` before it.
+  // The follower may hold a read lease until this tick, so no commit passes marked() before it.
   uint64_t hold_end = 0;
+  LogIndex received = 0;  // The highest receipt. The follower may have lost these entries.
   Inflights inflights;
 };
 

@@ -80,6 +80,8 @@ void Core::AnswerRead(const PendingRead& read, uint64_t lease_ms) {
   m.index = read.index;
   m.context = read.token;
   m.promise_ms = lease_ms;
+  // Not only from the feature level of receipts on, because a follower may reach that level first.
+  if (lease_ms != 0 && !KIWI_MUTANT(kGrantTrustsOldReceipt)) m.commit = log_.LastIndex();
   Send(std::move(m));
 }
 
@@ -221,8 +223,10 @@ void Core::HandleReadIndexResponse(const Message& m) {
   forwarded_reads_.erase(it);
   // A diverged node's data differ from the leader's, so make its reads wait until it has committed
   // another entry.
-  read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index,
-                          HeldLeaseNs(m.promise_ms)});
+  const LogIndex index = diverged() ? std::max(m.index, commit_ + 1) : m.index;
+  read_states_.push_back({m.context, index, HeldLeaseNs(m.promise_ms), std::max(index, m.commit)});
+  // The leader's hold outlasts the lease.
+  if (m.promise_ms != 0) receipts_end_ = now_ + LeaseTicks(2 * kReadLeaseMsMax) + 2;
 }
 
 }  // namespace kiwi::raft

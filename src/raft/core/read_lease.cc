@@ -4,12 +4,18 @@
 // A lease is a ReadIndex response that stays valid for a while. Until it has certainly expired:
 // - No other node becomes leader. The grant ends within the leader's own lease, the leader itself
 //   stays out of elections, and transfers and membership changes wait.
-// - The leader holds back the commit of every entry that the holder has not acknowledged.
+// - The leader holds back the commit of every entry that the holder has not received.
 // So the holder's log has every committed entry.
+//
+// A holder may report an entry with a receipt, before the entry is durable. Receipts count towards
+// neither quorums nor renewals. A crash loses such entries together with the lease, but the leader
+// still trusts their receipts. So a grant takes effect only once the holder has applied all that
+// the leader's log had at the grant.
 //
 // Nothing revokes a lease, so nothing can race with a grant. The leader drains its leases by
 // granting no more.
 #include <algorithm>
+#include <utility>
 
 #include "raft/core/core.h"
 #include "raft/core/mutants.h"
@@ -55,11 +61,27 @@ LogIndex Core::HoldBack(LogIndex quorum_index) {
   if (LeasesDrained() || KIWI_MUTANT(kCommitIgnoresHolder)) return quorum_index;
   LogIndex index = quorum_index;
   for (const Progress& pr : progress_) {
-    if (now_ >= pr.hold_end || pr.match >= index) continue;
-    index = pr.match;
+    if (now_ >= pr.hold_end || pr.marked() >= index) continue;
+    index = pr.marked();
     if (quorum_index > commit_) held_commit_ = {.index = quorum_index, .holder = pr.id};
   }
   return index;
+}
+
+void Core::SendReceipt(LogIndex index) {
+  if (!receipts_ || now_ >= receipts_end_) return;
+  Message m;
+  m.type = MessageType::kReceipt;
+  m.to = leader_;
+  m.index = index;
+  Send(std::move(m));
+}
+
+void Core::HandleReceipt(const Message& m) {
+  Progress* const pr = FindProgress(m.from);
+  if (pr == nullptr || m.index <= pr->received || m.index > log_.LastIndex()) return;
+  pr->received = m.index;
+  MaybeCommit();
 }
 
 void Core::TickHolds() {

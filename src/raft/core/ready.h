@@ -25,6 +25,7 @@ struct ReadState {
   // The read lease that came with the answer, or 0. It lasts this long on this node's clock, from
   // the call of Core::ReadIndex.
   int64_t lease_ns = 0;
+  LogIndex lease_index = 0;  // The lease takes effect once this is applied.
 };
 
 struct Ready {

@@ -49,7 +49,7 @@ void Core::AckOwnLog() {
 LogIndex Core::QuorumIndex() {
   const auto match = [this](NodeId node) {
     const Progress* pr = FindProgress(node);
-    return pr != nullptr ? pr->match : 0;
+    return pr == nullptr ? 0 : KIWI_MUTANT(kReceiptCounts) ? pr->marked() : pr->match;
   };
   LogIndex index = QuorumValue(conf_, match);
   if (KIWI_MUTANT(kLearnerCounts)) {
@@ -268,6 +268,7 @@ void Core::AppendEntries(Message& m) {
   CommitTo(std::min(m.commit, proven));
   response.index = last_new;
   response.commit = commit_;
+  if (!m.entries.empty()) SendReceipt(last_new);
   if (!m.entries.empty() || !KIWI_MUTANT(kProbeUnacknowledged)) Send(std::move(response));
   NoteMatch(last_new);
 }

@@ -134,6 +134,9 @@ void Core::StepLeader(Message& m) {
     case MessageType::kAppendResponse:
       HandleAppendResponse(m);
       break;
+    case MessageType::kReceipt:
+      HandleReceipt(m);
+      break;
     case MessageType::kHeartbeatResponse:
       HandleHeartbeatResponse(m);
       break;

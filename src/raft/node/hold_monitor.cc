@@ -37,7 +37,7 @@ void HoldMonitor::EndWait(const Core& core, int64_t now_ns) {
   for (auto& [id, each] : holders_) each.average_ns -= each.average_ns / kHoldSmoothing;
   holder.average_ns += std::min(now_ns - since_ns_, kHoldSampleNsMax) / kHoldSmoothing;
 
-  const bool expired = progress->match < watched_.index;
+  const bool expired = progress->marked() < watched_.index;
   if (!expired && holder.average_ns <= kAverageHoldNsMax) return;
   const int64_t backoff_ns_max = kLeaseBackoffFactorMax * backoff_ns_;
   const bool repeats = holder.backoff_ns != 0 && now_ns - holder.refused_until_ns < backoff_ns_max;

@@ -67,7 +67,7 @@ void ReadLease::OnAnswers(const Ready& ready, int64_t now_ns) {
       grants_.erase(grant);
       continue;
     }
-    grant->index = state.index;
+    grant->index = state.lease_index;
     grant->end_ns =
         (KIWI_MUTANT(kHolderCountsFromAnswer) ? now_ns : grant->asked_ns) + state.lease_ns;
   }

@@ -160,6 +160,8 @@ void ReadIndexTracker::Ask(Core& core) {
   if (!token.ok()) return;
   queue_.Asked(*token, now_ns);
   if (!wants_lease) return;
+  // A log in memory acknowledges at once.
+  core.SetReceipts(options_.log_on_disk && applied_->feature_level() >= kReceiptFeatureLevel);
   lease_.OnAsked(*token, now_ns);
   lease_asked_ns_ = now_ns;
 }

@@ -181,7 +181,8 @@ constexpr std::string_view kMessageNames[] = {"?",
                                               "recovery",
                                               "recovery-response",
                                               "diverged",
-                                              "commit"};
+                                              "commit",
+                                              "receipt"};
 constexpr size_t kUnknownMax = 64;
 constexpr int64_t kTickMs = 50;
 

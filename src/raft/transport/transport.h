@@ -95,7 +95,7 @@ inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
 
 constexpr bool UsesDataLink(MessageType type) {
   return type == MessageType::kAppend || type == MessageType::kAppendResponse ||
-         type == MessageType::kCommit;
+         type == MessageType::kCommit || type == MessageType::kReceipt;
 }
 
 // Returns true for the messages that may use either the data link or the message stream.

@@ -20,6 +20,7 @@ from testing.leases import Holder, Renewer
 from testing.resp import encode, error_of, ok
 from testing.server import FAULTS
 from testing.shards import ENDED, key_slot, migrate_command, migrations
+from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 from testing.wait import wait_until
 
 LEASES = "raft.follower-leases"
@@ -167,6 +168,25 @@ def test_a_leader_that_lags_behind_its_commits_reads_unmarked_keys(start_cluster
         return replies[2] == b"old"
 
     repeat("the first read has not waited for the write", attempt)
+
+
+@pytest.mark.parametrize("level", [BASE_LEVEL, LEVEL])
+def test_a_write_does_not_wait_for_a_holders_disk_once_all_nodes_know_receipts(start_cluster, level):
+    cluster = start_cluster(DURABLE | FAULTS | {LEASES: "yes", HOLD: level}, metrics=True)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    ok(follower.command("FAULT.INJECT", "slow-disk", 300))
+
+    def attempt(key):
+        holder.await_lease()
+        ok(writer.command("SET", key, "new"))
+        assert holder.read(("GET", "unwritten"), ("GET", key)) == [None, b"new"]
+        return holder.local or level == BASE_LEVEL
+
+    with Holder(follower) as holder, leader.client() as writer:
+        repeat("the write is acknowledged before the lease ends", attempt)
+    receipts = re.search(r'type="receipt",direction="out"} [1-9]', get(follower.metrics_port, "/metrics/raft")[1])
+    assert bool(receipts) == (level == LEVEL)
+    ok(follower.command("FAULT.CLEAR"))
 
 
 def test_a_holder_sees_the_event_of_an_acknowledged_write(start_cluster):
