@@ -144,11 +144,8 @@ std::optional<int64_t> ReadIndexTracker::StopLeasing() {
 
 void ReadIndexTracker::SetOptions(const NodeOptions& changed) {
   mode_ = changed.read_mode;
-  // With a log on disk, every write would wait for the slowest disk.
-  const bool wanted = changed.follower_leases == FollowerLeases::kAuto
-                          ? !options_.log_on_disk
-                          : changed.follower_leases == FollowerLeases::kYes;
-  follower_leases_ = wanted && changed.read_mode == ReadMode::kLease;
+  follower_leases_ =
+      changed.follower_leases != FollowerLeases::kNo && changed.read_mode == ReadMode::kLease;
 }
 
 void ReadIndexTracker::Ask(Core& core) {

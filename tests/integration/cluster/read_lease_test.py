@@ -54,10 +54,10 @@ def assert_no_lease(holder):
         assert holder.fallback and not holder.local
 
 
-def test_a_cache_has_leases_unless_one_of_the_two_nodes_declines(start_cluster):
-    cluster = start_cluster(CACHE)
+def test_a_follower_has_leases_unless_it_or_the_leader_declines(start_cluster):
+    cluster = start_cluster(DURABLE)
     leader, follower = cluster.leader(), cluster.followers()[0]
-    options = [(LEASES, "no", "auto"), ("raft.read-mode", "readindex", "lease")]
+    options = [(LEASES, "no", "yes"), ("raft.read-mode", "readindex", "lease")]
     with Holder(follower) as holder:
         for node, (option, off, on) in itertools.product((leader, follower), options):
             holder.await_lease()
@@ -67,13 +67,10 @@ def test_a_cache_has_leases_unless_one_of_the_two_nodes_declines(start_cluster):
         holder.await_lease()
 
 
-def test_a_durable_cluster_has_leases_only_if_both_nodes_enable_them(start_cluster):
-    cluster = start_cluster(DURABLE, metrics=True)
+def test_a_durable_cluster_has_leases_with_the_value_auto_of_older_files(start_cluster):
+    cluster = start_cluster(DURABLE | {LEASES: "auto"}, metrics=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
     with Holder(follower) as holder:
-        for node in (leader, follower):
-            assert_no_lease(holder)
-            ok(node.command("CONFIG", "SET", LEASES, "yes"))
         holder.await_lease()
         ok(leader.command("SET", "key", "new"))
         assert holder.read(("GET", "key")) == [b"new"]
@@ -172,7 +169,7 @@ def test_a_leader_that_lags_behind_its_commits_reads_unmarked_keys(start_cluster
 
 @pytest.mark.parametrize("level", [BASE_LEVEL, LEVEL])
 def test_a_write_does_not_wait_for_a_holders_disk_once_all_nodes_know_receipts(start_cluster, level):
-    cluster = start_cluster(DURABLE | FAULTS | {LEASES: "yes", HOLD: level}, metrics=True)
+    cluster = start_cluster(DURABLE | FAULTS | {HOLD: level}, metrics=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(follower.command("FAULT.INJECT", "slow-disk", 300))
 

@@ -290,6 +290,7 @@ def test_read_latency_is_reported_by_level(start_cluster):
         return {dict(labels)["level"]: count for (name, labels), count in samples.items()
                 if name == "kiwi_read_seconds_count"}
 
+    set_option(follower, "raft.follower-leases", "no")
     for server, level, label in ((leader, ["LINEARIZABLE"], "lease"), (follower, ["LINEARIZABLE"], "read_index"),
                                  (follower, ["BOUNDED", 60000], "bounded"), (follower, ["ANY"], "any"),
                                  (leader, ["ANY"], "any")):

@@ -247,7 +247,7 @@ def test_a_remembered_count_ends_with_each_change_of_the_value(client):
 
 @pytest.mark.parametrize("read_mode", ["lease", "readindex"])
 def test_only_a_leader_without_a_lease_asks_a_quorum_for_a_followers_read(start_cluster, read_mode):
-    cluster = start_cluster(STEADY | {"raft.read-mode": read_mode}, metrics=True)
+    cluster = start_cluster(STEADY | {"raft.read-mode": read_mode, "raft.follower-leases": "no"}, metrics=True)
     leader, reader = cluster.leader(), cluster.followers()[0].client()
 
     def sent():
