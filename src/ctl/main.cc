@@ -37,6 +37,7 @@
 #include "ctl/keys.h"
 #include "ctl/local_cluster.h"
 #include "ctl/offline/commands.h"
+#include "ctl/ok_to_stop.h"
 #include "ctl/output.h"
 #include "ctl/recovery/addresses.h"
 #include "ctl/recovery/membership.h"
@@ -438,6 +439,7 @@ class CommandLine {
     app_.fallthrough();  // Subcommands inherit this setting, and so accept the global flags.
     AddGlobalOptions();
     AddInspection();
+    AddOkToStop();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
     AddShards();
     AddBackup();
@@ -663,22 +665,37 @@ class CommandLine {
         "The package installs this script. Elsewhere: source <(kiwi-ctl completion bash)");
   }
 
+  // A replay grows with the data, so --wait has no limit unless the operator names one.
+  std::optional<int64_t> WaitLimitMs() const {
+    if (app_.count("--timeout") == 0) return std::nullopt;
+    return connection_.timeout_ms;
+  }
+
+  void AddOkToStop() {
+    CLI::App* const command =
+        Add(&app_, "ok-to-stop", "Check that a node can stop without costing the quorum", [this] {
+          const Status one = AnnounceShard(connection_);
+          return ExitCode(one.ok() ? OkToStop(connection_, args_, wait_ ? WaitLimitMs() : 0) : one);
+        });
+    command->add_option("id", args_, "The members that are to stop together (default: --node)");
+    command->add_flag("--wait", wait_,
+                      "Wait until they may stop, or until --timeout if it is given");
+    command->footer(
+        "Exit codes: 0 yes, 1 no. The answer reserves nothing, so ask again before each stop.");
+  }
+
   void AddInspection() {
     CLI::App* const status =
         Add(&app_, "status",
             "Show the members, their conditions, and whether the cluster is healthy", [this] {
-              if (!await_settled_) return ShowStatus(connection_, only_own_shard_, &SystemClock());
-              // A replay grows with the data, so there is no limit unless the operator names one.
-              std::optional<int64_t> limit_ms;
-              if (app_.count("--timeout") != 0) limit_ms = connection_.timeout_ms;
-              return AwaitSettled(connection_, only_own_shard_, limit_ms, &SystemClock());
+              if (!wait_) return ShowStatus(connection_, only_own_shard_, &SystemClock());
+              return AwaitSettled(connection_, only_own_shard_, WaitLimitMs(), &SystemClock());
             });
     status->footer(
         "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.\n"
-        "With --wait: 0 once another member may be restarted, 1 if --timeout is given and has "
+        "With --wait: 0 once every member serves, 1 if --timeout is given and has "
         "passed.");
-    status->add_flag("--wait", await_settled_,
-                     "Wait until every member serves and has applied the log");
+    status->add_flag("--wait", wait_, "Wait until every member serves and has applied the log");
     status->add_flag("--local", only_own_shard_, "Report only on the shard of --node");
 
     Add(&app_, "top", "Show which keys, commands and clients take the cluster's memory and time",
@@ -1208,7 +1225,7 @@ class CommandLine {
   bool yes_ = false;
   bool version_ = false;
   bool only_own_shard_ = false;
-  bool await_settled_ = false;
+  bool wait_ = false;
   std::string shard_node_;
   std::vector<std::string> shard_nodes_;
   bool no_rebalance_ = false;

@@ -169,6 +169,21 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates,
   }
 }
 
+// Keeps serving after SIGTERM while the quorum needs this node, until SHUTDOWN sets `commanded` or
+// SIGINT arrives. Further SIGTERMs are dropped, because a supervisor may repeat its signal.
+void AwaitTurnToStop(membership::PlannedStop& stop, int64_t limit_s,
+                     const std::atomic<bool>& commanded) {
+  if (limit_s == 0 || commanded) return;
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGTERM);
+  sigaddset(&signals, SIGINT);
+  stop.Await(limit_s * 1s, [&] {
+    const timespec no_wait{};
+    return sigtimedwait(&signals, nullptr, &no_wait) == SIGINT || commanded;
+  });
+}
+
 // Returns true if the options make this signal act like SHUTDOWN NOW or SHUTDOWN NOSAVE.
 bool IsHurried(int signal, const backup::SaveOptions& options) {
   return std::ranges::any_of(
@@ -327,9 +342,11 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
 
   ExitDeadline deadline;
   std::atomic<bool> hurried{false};
+  std::atomic<bool> commanded{false};
   Server server(options, std::move(*engine), &config, &clock,
                 {.request_shutdown =
-                     [&hurried](bool now) {
+                     [&hurried, &commanded](bool now) {
+                       commanded = true;
                        if (now) hurried = true;
                        kill(getpid(), SIGTERM);
                      },
@@ -360,6 +377,9 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
       KIWI_LOG(kInfo, "ready to accept connections address={}", address);
     }
     received = WaitForEnd(signals, options.tls.get());
+  }
+  if (received == SIGTERM) {
+    AwaitTurnToStop(parts.membership.planned_stop, options.member.shutdown_wait_s, commanded);
   }
   KIWI_LOG(kInfo, "shutting down signal={}", received);
   // As in Redis, a node that is loading saves nothing.

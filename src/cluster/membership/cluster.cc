@@ -113,12 +113,12 @@ void Cluster::Stop() {
   transport_.Stop();
 }
 
-void Cluster::Maintain() {
+void Cluster::Maintain(const std::set<raft::NodeId>& leaving) {
   addresses_.ExpireRemoved();
   const raft::NodeStatus status = node_->GetStatus();
   lag_times_.AddSample(TransportNowMs(), status.last_index);
   if (status.role != raft::Role::kLeader) return;
-  manager_.Maintain(status);
+  manager_.Maintain(status, leaving);
 }
 
 PeerLag Cluster::LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const {

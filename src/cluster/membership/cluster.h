@@ -4,6 +4,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <set>
 #include <vector>
 
 #include "base/clock.h"
@@ -71,7 +72,8 @@ class Cluster {
   void Stop();
   // Disconnects from removed peers, and samples the log length for lag reports. On the leader, also
   // makes automatic membership changes. Call this a few times per second, on one thread.
-  void Maintain();
+  // `leaving` comes from PlannedStop.
+  void Maintain(const std::set<raft::NodeId>& leaving);
   // Returns how far a peer in NodeStatus::peers lags behind. Thread-safe.
   PeerLag LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const;
 

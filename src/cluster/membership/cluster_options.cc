@@ -24,6 +24,8 @@ namespace {
 
 using config::Conflict;
 
+constexpr size_t kNodeSetSizeMin = 3;
+
 // --- lists of nodes ---
 
 Status RefuseItem(std::string_view what, std::string_view why) {
@@ -285,11 +287,11 @@ Result<size_t> ReadNodeSetSize(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(path));
   const std::string_view digits(text.data(), text.find_last_not_of(" \r\n") + 1);
   using identity::kMembersMax;
-  constexpr size_t kMembersMin = 3;
   uint64_t size = 0;
-  if (ParseUint64(digits, &size) && size >= kMembersMin && size <= kMembersMax) return size_t{size};
+  if (ParseUint64(digits, &size) && size >= kNodeSetSizeMin && size <= kMembersMax)
+    return size_t{size};
   return Status(StatusCode::kConfig, path + " must hold a number of nodes from " +
-                                         std::to_string(kMembersMin) + " to " +
+                                         std::to_string(kNodeSetSizeMin) + " to " +
                                          std::to_string(kMembersMax));
 }
 
@@ -308,6 +310,10 @@ void NodeSet::Refresh() {
 bool NodeSet::IsSurplus(const std::string& host) const {
   const std::optional<uint64_t> number = NumberInHost(options_.host_pattern, host);
   return number && *number >= size();
+}
+
+bool NodeSet::MayBecomeSurplus(const std::string& host) const {
+  return NumberInHost(options_.host_pattern, host).value_or(0) >= kNodeSetSizeMin;
 }
 
 std::vector<std::string> NodeSet::Hosts() const {
@@ -367,6 +373,10 @@ config::Rows MemberRows(MemberOptions& o) {
       Bool("raft.standby", &o.standby, "no", 0,
            "yes: this node stays a learner even if voters are missing, as suits a distant region. "
            "A voter gives up its vote once other nodes have taken its place."),
+      Int("raft.shutdown-wait", &o.shutdown_wait_s, "0", 0, 31'536'000, 0,
+          "After SIGTERM, keep serving for up to this many seconds while the quorum needs this "
+          "node. For supervisors that cannot run kiwi-ctl ok-to-stop, such as Kubernetes. SIGINT "
+          "and SHUTDOWN never wait, and end a wait."),
       Text("raft.announce-host", &o.announce_host, "", 0,
            "Host at which other nodes reach this node; empty: raft.bind, or the name by which "
            "the cluster knows it. It is also announced to clients, unless a cluster-announce "

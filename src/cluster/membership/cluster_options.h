@@ -32,6 +32,7 @@ struct MemberOptions {
   uint64_t feature_level_max = 0;
   size_t voters_max = 0;
   bool standby = false;
+  int64_t shutdown_wait_s = 0;
   std::string announce_host;
   int announce_port = 0;
   bool cluster_enabled = false;
@@ -99,6 +100,8 @@ class NodeSet {
 
   // Returns true if the host fits the pattern, but its number is size() or higher.
   bool IsSurplus(const std::string& host) const;
+  // Returns true if the host would be surplus in the smallest possible set.
+  bool MayBecomeSurplus(const std::string& host) const;
   // Returns the host names with the numbers 0 to size() - 1.
   std::vector<std::string> Hosts() const;
 

@@ -43,7 +43,6 @@ ClusterWatch::ClusterWatch(Roster* roster, request::Dispatcher* dispatcher,
 void ClusterWatch::Tick() {
   identity_->Maintain();
   UpdateGate();
-  if (own_.cluster) own_.cluster->Maintain();
   const std::optional<LeaderChange> change = roster_->Maintain();
   if (change) AnnounceLeader(*change);
   DisconnectMisinformed(change && change->changes_own_role);

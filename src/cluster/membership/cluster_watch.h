@@ -43,7 +43,7 @@ class ClusterWatch {
                sentinel::SentinelService* sentinel, replicas::ReplicationFeed* feed,
                IdentityService* identity, const LocalNode& own);
 
-  // Runs the periodic work of the cluster and the roster, and reacts to their changes.
+  // Runs the periodic work of the identity service and the roster, and reacts to their changes.
   void Tick();
   // Refuses clients until the next restart. Called when this node belongs to a shard but was
   // started without cluster-enabled. Thread-safe.

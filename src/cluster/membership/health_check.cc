@@ -106,6 +106,9 @@ constexpr health::Kind kMemberDown = {
 constexpr health::Kind kMemberBehind = {
     "member-behind", Severity::kDegraded, kNoEffect,
     "stop no other member until kiwi-ctl status --wait returns"};
+constexpr health::Kind kStopPending = {"stop-pending", Severity::kDegraded, kNoEffect,
+                                       "repair the other members before raft.shutdown-wait has "
+                                       "passed; this node then stops by itself"};
 constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, kNoEffect,
                                         "start another node, and run kiwi-ctl add"};
 constexpr health::Kind kStandbyVotes = {
@@ -167,6 +170,11 @@ Status HealthCheck::Start() {
 void HealthCheck::SetReplayingAlone(bool replaying) {
   replaying_alone_ = replaying;
   thread_.Wake();
+}
+
+void HealthCheck::SetStopObstacle(std::string obstacle) {
+  MutexLock lock(check_mu_);
+  stop_obstacle_ = std::move(obstacle);
 }
 
 void HealthCheck::Tick() {
@@ -260,6 +268,7 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
                 {.remedy = identity::RemedyOf(gate.advice)});
   }
   list_.Check(kShuttingDown, If(shutting_down_, "the node is shutting down"));
+  list_.Check(kStopPending, stop_obstacle_);
   list_.Check(kDisputed,
               If(local_.engine->snapshots().disputed(), "a divergence alarm refuses writes"));
   list_.Check(kLogDiverged,

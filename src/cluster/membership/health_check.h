@@ -77,6 +77,8 @@ class HealthCheck {
   // Runs the first check, and starts the thread that repeats it. The Raft node must be open.
   Status Start();
   void NoteShutdown() { shutting_down_ = true; }
+  // Sets the message of the condition stop-pending. An empty one ends the condition.
+  void SetStopObstacle(std::string obstacle) KIWI_EXCLUDES(check_mu_);
   // While set, the node counts as loading. For a sole voter that is replaying a long log.
   void SetReplayingAlone(bool replaying);
   bool replaying_alone() const { return replaying_alone_; }
@@ -144,6 +146,7 @@ class HealthCheck {
   Mutex check_mu_;
   health::ConditionList list_ KIWI_GUARDED_BY(check_mu_);
   std::optional<int64_t> started_ms_ KIWI_GUARDED_BY(check_mu_);
+  std::string stop_obstacle_ KIWI_GUARDED_BY(check_mu_);
   bool ends_pause_ KIWI_GUARDED_BY(check_mu_) = false;
   std::optional<Loading> loading_ KIWI_GUARDED_BY(check_mu_);
   health::StallTimer reads_ KIWI_GUARDED_BY(check_mu_);

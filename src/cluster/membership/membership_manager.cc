@@ -125,10 +125,12 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
 
 // --- Automatic changes ---
 
-void MembershipManager::Maintain(const raft::NodeStatus& status) {
+void MembershipManager::Maintain(const raft::NodeStatus& status,
+                                 const std::set<raft::NodeId>& leaving) {
   UpdateRecords(status.membership);
   RemoveSurplus(status);
-  PromoteCaughtUp(status);
+  PromoteCaughtUp(status, leaving);
+  DemoteLeaving(status, leaving);
   DemoteStandby(status);
 }
 
@@ -161,13 +163,34 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   return std::nullopt;
 }
 
-void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
+void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status,
+                                        const std::set<raft::NodeId>& leaving) {
   if (!status.membership.voters_outgoing.empty() || HasEnoughVoters(status)) return;
   for (const auto& peer : status.peers) {
-    if (!peer.learner || !IsFitToVote(status, peer)) continue;
+    if (!peer.learner || leaving.contains(peer.id) || !IsFitToVote(status, peer)) continue;
     const auto proposed =
         node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kAddVoter, peer.id));
     if (proposed.ok()) KIWI_LOG(kInfo, "learner caught up, promoting node={}", peer.id);
+    return;  // Raft allows one change at a time.
+  }
+}
+
+bool MembershipManager::ShouldDemoteAtStop(const raft::Membership& membership,
+                                           raft::NodeId id) const {
+  const raft::Member* const member = membership.Find(id);
+  return member != nullptr && set_->MayBecomeSurplus(member->raft_host) &&
+         raft::IsVoter(membership, id);
+}
+
+void MembershipManager::DemoteLeaving(const raft::NodeStatus& status,
+                                      const std::set<raft::NodeId>& leaving) {
+  for (const raft::NodeId id : leaving) {
+    if (!ShouldDemoteAtStop(status.membership, id) ||
+        !CheckMajority(ReachableVoters(status, id), status.membership.voters.size() - 1).ok()) {
+      continue;
+    }
+    if (node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kAddLearner, id)).ok())
+      KIWI_LOG(kInfo, "demoting a stopping member to a learner node={}", id);
     return;  // Raft allows one change at a time.
   }
 }

@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <optional>
+#include <set>
 
 #include "base/address.h"
 #include "base/clock.h"
@@ -43,7 +44,11 @@ class MembershipManager {
   // Makes the automatic membership changes: stores the records that members have reported, promotes
   // learners that have caught up, demotes standbys, and removes stopped members that are surplus
   // according to raft.size-file. Call this a few times per second on the leader. Never blocks.
-  void Maintain(const raft::NodeStatus& status);
+  // The members in `leaving` are about to stop, so they get no vote, and may lose theirs.
+  void Maintain(const raft::NodeStatus& status, const std::set<raft::NodeId>& leaving);
+  // Returns true if `id` votes, and should become a learner before it stops, because its stop may
+  // be a scale-down of the NodeSet.
+  bool ShouldDemoteAtStop(const raft::Membership& membership, raft::NodeId id) const;
 
   // The following methods wait until this node has applied the change. They return kNotLeader on a
   // follower, kBusy while another change is in progress, and kUnknownOutcome if the change was
@@ -78,7 +83,8 @@ class MembershipManager {
 
  private:
   void UpdateRecords(const raft::Membership& membership);
-  void PromoteCaughtUp(const raft::NodeStatus& status);
+  void PromoteCaughtUp(const raft::NodeStatus& status, const std::set<raft::NodeId>& leaving);
+  void DemoteLeaving(const raft::NodeStatus& status, const std::set<raft::NodeId>& leaving);
   void DemoteStandby(const raft::NodeStatus& status);
   void RemoveSurplus(const raft::NodeStatus& status);
   std::optional<raft::Member> NextUpdate(const raft::Membership& membership) const;

@@ -11,6 +11,7 @@
 #include "cluster/membership/health_check.h"
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/membership_admin.h"
+#include "cluster/membership/planned_stop.h"
 #include "cluster/membership/roster.h"
 
 namespace kiwi::request {
@@ -42,6 +43,7 @@ struct Services {
 
   // Runs the periodic work. Call it several times a second on the first net loop.
   void Tick() {
+    if (local.cluster != nullptr) local.cluster->Maintain(planned_stop.Leaving());
     cluster_watch.Tick();
     isolation_watch.Tick();
     divergence_watch.Tick();
@@ -59,6 +61,7 @@ struct Services {
 
   const LocalNode local;
   HealthCheck health;
+  PlannedStop planned_stop{local, &health};
   Roster roster;
   IdentityService identity;
   MembershipAdmin admin;

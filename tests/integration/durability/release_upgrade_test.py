@@ -32,6 +32,16 @@ def observe(golden, client):
     return seen
 
 
+def test_a_node_that_waits_after_sigterm_counts_members_of_the_last_release(start_cluster):
+    cluster = start_cluster(binary=RELEASED)
+    node = cluster.wait_serving()
+    node.args["raft.shutdown-wait"] = 3600
+    restart_with(node, paths.kiwi_server())
+    cluster.wait_serving()
+    node.stop()
+    assert "regardless of the quorum" not in node.log.read_text()
+
+
 def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
     golden = runpy.run_path(CHECKOUT / "tests/integration/durability/golden_data.py")  # Ours may have newer commands.
     cluster = start_cluster(binary=RELEASED)
@@ -44,6 +54,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
         for binary in (paths.kiwi_server(), RELEASED, paths.kiwi_server()):
             for node in cluster.servers:
                 # The node catches up by a snapshot and then leads, so both builds play both parts.
+                succeeded(ctl("ok-to-stop", "--wait", node=node))
                 node.stop()
                 load.await_progress()
                 cluster.compact_logs()

@@ -89,6 +89,7 @@ ELSEWHERE = {
     "repairing": "durability/repair_test.py",
     "second-leader": "../unit/raft/node/node_leader_test.cc",
     "standby-votes": "cluster/standby_test.py",
+    "stop-pending": "cluster/planned_stop_test.py",
     "uninitialized": "cluster/identity_test.py",
     "users-not-in-force": "commands/acl_test.py",
     "waiting": "cluster/identity_test.py",
