@@ -13,6 +13,9 @@ commonLabels: {}
 # 1 for a single node, or at least 3 for a cluster. A release cannot change between the two.
 replicas: 3
 
+# A terminating pod of a cluster keeps running while the quorum needs it, until 30 seconds before this time is up.
+terminationGracePeriodSeconds: 3600
+
 # The number of shards, each with `replicas` pods. Shards need clients in cluster mode. 0: no shards.
 shards: 0
 

@@ -273,13 +273,14 @@ maxmemory {{ . }}
 
 {{/* Refuses a change of replicas that the running cluster cannot follow. */}}
 {{- define "kiwi.checkScaling" -}}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace (include "kiwi.name" .) }}
-{{- $old := int .data.replicas }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.name" .) }}
+{{- $old := int .spec.replicas }}
 {{- $new := int $.Values.replicas }}
-{{- if ne (eq $old 1) (eq $new 1) }}
+{{- $lastToUpdate := lookup "v1" "Pod" $.Release.Namespace (print .metadata.name "-0") | default .spec.template }}
+{{- if ne (contains "raft.host-pattern" (toJson .spec.template)) (gt $new 1) }}
 {{- fail (printf "cannot scale from %d to %d: a release cannot change between a single node and a cluster. Install a second release, and copy the data with kiwi-ctl import" $old $new) }}
-{{- else if le (mul 2 $new) $old }}
-{{- fail (printf "cannot scale from %d to %d in one step: the remaining nodes would be no majority. Scale to %d first" $old $new (add1 (div $old 2))) }}
+{{- else if and (lt 1 $new) (lt $new $old) (not (contains "KIWI_RAFT_SHUTDOWN_WAIT" (toJson $lastToUpdate.spec))) }}
+{{- fail (printf "cannot scale from %d to %d while pods of the chart 0.11 run, because they stop regardless of the quorum. Finish the upgrade first" $old $new) }}
 {{- end }}
 {{- end }}
 {{- end }}

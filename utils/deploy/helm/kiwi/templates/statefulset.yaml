@@ -1,5 +1,7 @@
 {{- define "kiwi.statefulSet" -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+{{- $grace := int (.Values.terminationGracePeriodSeconds | default 3600) -}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.shardName" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,6 +21,12 @@ spec:
   selector:
     matchLabels:
       {{- include "kiwi.serverLabels" . | nindent 6 }}
+    {{- /* A single node from the chart 0.11 keeps its selector. */}}
+    {{- if and (eq (int .Values.replicas) 1) (or (not $running) (dig "spec" "selector" "matchExpressions" "" $running)) }}
+    # A selector is immutable, so this term makes the API server refuse a change between a single node and a cluster.
+    matchExpressions:
+      - {key: app.kubernetes.io/instance, operator: Exists}
+    {{- end }}
   template:
     metadata:
       labels:
@@ -33,6 +41,9 @@ spec:
     spec:
       serviceAccountName: {{ include "kiwi.serviceAccountName" . }}
       automountServiceAccountToken: false
+      {{- if gt (int .Values.replicas) 1 }}
+      terminationGracePeriodSeconds: {{ $grace }}
+      {{- end }}
       {{- include "kiwi.podBasics" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
@@ -57,6 +68,9 @@ spec:
                   fieldPath: metadata.name
             - name: KIWI_RAFT_ANNOUNCE_HOST
               value: $(POD_NAME).{{ include "kiwi.nodesDomain" . }}
+            # A terminating pod serves on while the quorum needs it. The rest of the grace period is for the shutdown.
+            - name: KIWI_RAFT_SHUTDOWN_WAIT
+              value: {{ sub $grace 30 | quote }}
             {{- if .Values.shards }}
             - name: KIWI_SHARD_HOST
               valueFrom:
@@ -84,6 +98,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: {path: /readyz, port: metrics, scheme: {{ $scheme }}}
             periodSeconds: 2
