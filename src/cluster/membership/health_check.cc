@@ -29,6 +29,7 @@ constexpr int64_t kStallMs = 3000;
 // One entry can hold a script from every client, so on a saturated node requests complete in
 // bursts.
 constexpr int64_t kStallWhileApplyingMs = 10'000;
+constexpr int64_t kNoLeaseMs = 10'000;
 constexpr int64_t kShortRoundMs = 250;
 // After a start, clients wait this long for the first contact with a leader.
 constexpr int64_t kContactPauseMs = 300;
@@ -114,6 +115,9 @@ constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, k
 constexpr health::Kind kStandbyVotes = {
     "standby-votes", Severity::kWarning, kNoEffect,
     "restart this node with raft.standby no, or add nodes that can take over its vote"};
+constexpr health::Kind kNoLease = {
+    "no-lease", Severity::kWarning, kNoEffect,
+    "lower raft.heartbeat-ms or the delay between the voters, or set raft.read-mode readindex"};
 
 std::string Sentences(const std::vector<std::string>& parts) {
   return fmt::format("{}", fmt::join(parts, "; "));
@@ -422,6 +426,10 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
                          writes_ms / 1000);
   }
   list_.Check(kWritesStalled, If(list_.found().Find(kUnready) == nullptr, writes));
+  list_.Check(kNoLease,
+              If(local_.node().lease_missing() && list_.found().Find(kUnready) == nullptr,
+                 "this leader has no lease, so every read in the cluster waits for a quorum"),
+              {.after_ms = kNoLeaseMs});
 }
 
 void HealthCheck::CheckMembers(const raft::NodeStatus& status) {

@@ -186,6 +186,11 @@ class Core {
   void CommitAlone();
   // Starts a transfer. The leader keeps accepting proposals until all read leases have expired.
   Status TransferLeadership(NodeId target);
+  // True if a transfer has failed after its target was told to campaign. This leader then has no
+  // lease for the rest of its term.
+  bool lease_forfeited() const { return lease_void_ && transferee_ == kNoNode && !votes_alone(); }
+  // If lease_forfeited(), starts an election as a transfer to this node would.
+  void RenewTerm();
   // Reports that the connection to `id` broke, or that a message to it was dropped. If this node is
   // the leader, it goes back to probing `id`. If `id` is the leader, this node campaigns a short
   // random time after the leader's lease must have expired, unless it hears from a leader first.

@@ -233,6 +233,13 @@ void Core::SendTimeoutNow(NodeId target) {
   Send(std::move(m));
 }
 
+// The election may ignore promises, because this leader has given up all leases that rely on them.
+void Core::RenewTerm() {
+  if (!lease_forfeited() || !Promotable() || !conf_entries_.empty()) return;
+  BecomeFollower(term_, kNoNode);
+  Hup(ElectionKind::kTransfer);
+}
+
 void Core::AbortTransfer() {
   transferee_ = kNoNode;
   transfer_elapsed_ = 0;

@@ -44,6 +44,8 @@ namespace {
 constexpr int64_t kProbeAfterNs = 250'000'000;
 // Minimum interval between handovers for a slow disk, so that the leadership does not flap.
 constexpr int64_t kSlowCooldownNs = 30'000'000'000;
+// Leaves time for another attempt at a failed transfer.
+constexpr int64_t kRenewTermAfterNs = 3'000'000'000;
 
 struct Matches {
   LogIndex own_match = 0;
@@ -133,7 +135,19 @@ void Handover::Tick(bool short_of_space) {
     }
     ProbeIfStalled(core, now_ns);
     CheckDisk(core, now_ns, short_of_space);
+    RegainLease(core, now_ns);
   });
+}
+
+void Handover::RegainLease(Core& core, int64_t now_ns) {
+  // A node that cannot store its vote would lose the election.
+  if (!core.lease_forfeited() || driver_->storage_failed())
+    return watch_.lease_forfeited_ns.reset();
+  if (!watch_.lease_forfeited_ns) watch_.lease_forfeited_ns = now_ns;
+  if (now_ns - *watch_.lease_forfeited_ns < kRenewTermAfterNs) return;
+  core.RenewTerm();
+  if (core.term() != watch_.term)
+    KIWI_LOG(kInfo, "starting a new term, because a failed transfer has ended this leader's lease");
 }
 
 // Proposes an empty entry if proposals are waiting but the log is not growing. The thread that

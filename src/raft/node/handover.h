@@ -1,5 +1,5 @@
 // Transfers leadership to another voter, either on request or when this node's disk has failed,
-// hangs or is much slower than its peers' disks.
+// hangs or is much slower than its peers' disks. Starts a new term after a transfer has failed.
 #pragma once
 
 #include <cstdint>
@@ -79,6 +79,7 @@ class Handover {
     LogIndex last_index = 0;
     int64_t progress_ns = 0;  // when the log last grew, or had no work waiting
     std::optional<int64_t> attempt_ns;
+    std::optional<int64_t> lease_forfeited_ns;
     bool leaving_as_slow = false;
   };
 
@@ -86,6 +87,7 @@ class Handover {
   // Returns kNoNode if no other voter is reachable.
   NodeId ChooseSuccessor(const Core& core) const;
   void CheckDisk(Core& core, int64_t now_ns, bool short_of_space);
+  void RegainLease(Core& core, int64_t now_ns);
   void ProbeIfStalled(Core& core, int64_t now_ns);
 
   const NodeOptions& options_;

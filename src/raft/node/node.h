@@ -151,6 +151,8 @@ class Node {
   // --- Reads ---
   // Returns true if a linearizable read may run now, at ReadTime(). Otherwise call AwaitRead.
   bool ReadAllowed() const { return reads_.ReadAllowed(); }
+  // Returns true if this node leads without the lease that raft.read-mode asks for.
+  bool lease_missing() const { return is_leader() && reads_.lease_missing(); }
   // Returns true if this node is the only member, and has applied its log.
   bool alone() const { return reads_.alone(); }
   void AwaitRead(ReadWaiter* waiter) { driver_.AwaitRead(waiter); }

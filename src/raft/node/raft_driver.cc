@@ -265,8 +265,10 @@ void RaftDriver::PublishLease() {
 void RaftDriver::CatchUpTicks() {
   const auto due =
       static_cast<uint64_t>((parts_.clock->MonotonicNs() - tick_base_ns_) / options_.tick_ns());
-  if (due <= ticks_) return;
-  if (participates()) core_->Tick(due - ticks_);
+  // A held node gets its ticks later. The core must miss none, because the end of its lease is
+  // converted from ticks to the clock.
+  if (due <= ticks_ || !participates()) return;
+  core_->Tick(due - ticks_);
   ticks_ = due;
 }
 

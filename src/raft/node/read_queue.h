@@ -139,6 +139,10 @@ class ReadIndexTracker {
     return until_ns != 0 && applied_->index() >= commit_index() && clock_->MonotonicNs() < until_ns;
   }
   bool alone() const { return read_until_ns_.load(std::memory_order_acquire) == kAlways; }
+  // Returns true if the read mode asks for a leader's lease, and this node has none.
+  bool lease_missing() const {
+    return mode() == ReadMode::kLease && clock_->MonotonicNs() >= read_until_ns_.load();
+  }
   // kRefreshDue means that the state is fresh, but will soon be stale. The caller must then call
   // Refresh.
   enum class Freshness : uint8_t { kStale, kFresh, kRefreshDue };

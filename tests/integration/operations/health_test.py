@@ -82,6 +82,7 @@ ELSEWHERE = {
     "log-diverged": "cluster/quorum_loss_test.py",
     "memory-pressure": "limits/cache_memory_test.py",
     "needs-recovery": "cluster/identity_test.py",
+    "no-lease": "cluster/progress_test.py",
     "not-voting": "durability/repair_test.py",
     "overloaded": "runtime/breaker_test.py",
     "recovered-after-power-cut": "durability/crashed_machines_test.py",

@@ -1,0 +1,49 @@
+"""A leader is judged by its progress, and a state without leases ends by itself or is reported."""
+import pytest
+
+from testing.cluster import STEADY, Cluster, join, wait_condition
+from testing.resp import ok
+from testing.server import FAULTS
+from testing.wait import wait_until
+
+PATIENT = FAULTS | STEADY | {"raft.leader-wait-ms": 30_000, "runtime.breaker.enabled": "no"}
+
+
+def has_lease(leader):
+    """Only a leader with a lease answers a DEL of a missing key without a log entry."""
+    before = leader.status()["last_index"]
+    return all(leader.ask("DEL", "missing") == 0 for _ in range(5)) and leader.status()["last_index"] == before
+
+
+def test_a_single_node_that_has_grown_has_its_lease():
+    cluster = Cluster(STEADY, size=0)
+    first = cluster.new_node(1)
+    raft_port = first.args.pop("raft.port")
+    ok(first.start().command("SET", "key", 1))
+    first.stop()
+    first.args["raft.port"] = raft_port
+    first.start()
+    wait_until("it serves", lambda: first.ask("SET", "key", 2) == "OK")
+    others = [join(cluster.new_node(i), first) for i in (2, 3)]
+    wait_until("all vote", lambda: all(node.status().get("part") == "voter" for node in others))
+    wait_until("the leader has a lease", lambda: any(has_lease(node) for node in (first, *others)))
+
+
+def test_the_lease_returns_after_a_failed_transfer(start_cluster):
+    cluster = start_cluster(FAULTS | STEADY)
+    leader, (target, other) = cluster.leader(), cluster.followers()
+    wait_until("the target has the log", lambda: target.status()["applied_index"] == leader.status()["last_index"])
+    ok(leader.command("FAULT.INJECT", "drop", "from", leader.id, "to", target.id))
+    assert leader.command("RAFT.TRANSFER_LEADER", target.id) != "OK"
+    wait_until("the leader has a lease", lambda: has_lease(leader) or has_lease(other))
+
+
+@pytest.mark.slow
+def test_a_leader_whose_heartbeats_take_longer_than_a_lease_says_so(start_cluster):
+    cluster = start_cluster(PATIENT)
+    leader = cluster.leader()
+    cluster.followers()[0].stop()  # The leader would otherwise give way.
+    ok(leader.command("FAULT.INJECT", "delay", 450, "from", leader.id))
+    wait_condition(leader, "no-lease")
+    ok(leader.command("FAULT.CLEAR"))
+    wait_until("the condition ends", lambda: "no-lease" not in str(leader.status().get("conditions")))
