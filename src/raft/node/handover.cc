@@ -13,15 +13,16 @@ namespace kiwi::raft {
 // --- SlowDiskDetector ---
 
 SlowDiskDetector::Verdict SlowDiskDetector::Observe(const Sample& sample) {
+  constexpr int64_t kDiskLagShareDivisor = 10;
   // Cap the time between samples, because a pause of the whole process says nothing about its disk.
   const int64_t elapsed_ns =
       std::min(sample.now_ns - last_sample_ns_.value_or(sample.now_ns), kToleranceNs / 8);
   last_sample_ns_ = sample.now_ns;
+  lag_ns_ = std::max<int64_t>(0, lag_ns_ - elapsed_ns / kDiskLagShareDivisor);
   if (watched_ && sample.persisted_index >= watched_->index) watched_.reset();
   if (!watched_) {
     if (sample.persisted_index < sample.last_index)
       watched_ = {.index = sample.last_index, .since_ns = sample.now_ns};
-    lag_ns_ = std::max<int64_t>(0, lag_ns_ - elapsed_ns);
     return Verdict::kHealthy;
   }
 
@@ -30,7 +31,8 @@ SlowDiskDetector::Verdict SlowDiskDetector::Observe(const Sample& sample) {
     watched_->peers_took_ns = age_ns;
   const bool lags = watched_->peers_took_ns &&
                     age_ns >= std::max(kLagNsMin, kLagFactor * *watched_->peers_took_ns);
-  lag_ns_ = std::max<int64_t>(0, lag_ns_ + (lags ? elapsed_ns : -elapsed_ns / 2));
+  watched_->uncounted_ns += elapsed_ns;
+  if (lags) lag_ns_ += std::exchange(watched_->uncounted_ns, 0);
   if (lag_ns_ < kToleranceNs) return Verdict::kHealthy;
   lag_ns_ = kToleranceNs;
   return age_ns >= kToleranceNs ? Verdict::kHung : Verdict::kSlow;

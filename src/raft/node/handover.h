@@ -36,8 +36,8 @@ class SlowDiskDetector {
   // also at least kLagFactor times as long as the peers took to commit it.
   static constexpr int64_t kLagNsMin = 50'000'000;
   static constexpr int64_t kLagFactor = 4;
-  // Once the accumulated lag reaches this, the verdict is kSlow. It is kHung instead if the watched
-  // entry alone has been waiting this long.
+  // Once the disk has lagged this much longer than a tenth of the time, the verdict is kSlow. It is
+  // kHung instead if the watched entry alone has been waiting this long.
   static constexpr int64_t kToleranceNs = 1'000'000'000;
 
   // Call on each tick while the node leads.
@@ -48,6 +48,7 @@ class SlowDiskDetector {
     LogIndex index = 0;
     int64_t since_ns = 0;
     std::optional<int64_t> peers_took_ns;
+    int64_t uncounted_ns = 0;  // the part of the wait that is not in lag_ns_
   };
 
   std::optional<Watched> watched_;

@@ -7,10 +7,12 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr int64_t kAverageHoldNsMax = 2 * kNsPerMs;
-// With these two, a single late acknowledgement does not raise the average to its limit.
-constexpr int64_t kHoldSampleNsMax = 20 * kNsPerMs;
-constexpr int64_t kHoldSmoothing = 32;
+// Some follower is always the last one, so this much of each wait is the normal price of a lease.
+constexpr int64_t kFreeHoldNs = 2 * kNsPerMs;
+// Beyond that, a holder may delay commits for one part in kHoldShareDivisor of the time. It is
+// refused once it is kHoldExcessNsMax over that share.
+constexpr int64_t kHoldShareDivisor = 8;
+constexpr int64_t kHoldExcessNsMax = 200 * kNsPerMs;
 constexpr int64_t kLeaseBackoffFactorMax = 30;
 
 }  // namespace
@@ -34,11 +36,12 @@ void HoldMonitor::EndWait(const Core& core, int64_t now_ns) {
   if (progress == core.progress().end()) return;
   Holder& holder = holders_[watched_.holder];
   if (now_ns < holder.refused_until_ns) return;  // Its last lease is running out.
-  for (auto& [id, each] : holders_) each.average_ns -= each.average_ns / kHoldSmoothing;
-  holder.average_ns += std::min(now_ns - since_ns_, kHoldSampleNsMax) / kHoldSmoothing;
+  const int64_t delay_ns = std::max<int64_t>(0, now_ns - since_ns_ - kFreeHoldNs);
+  holder.repaid_at_ns = std::max(holder.repaid_at_ns, since_ns_) + delay_ns * kHoldShareDivisor;
+  const int64_t excess_ns = (holder.repaid_at_ns - now_ns) / kHoldShareDivisor;
 
   const bool expired = progress->marked() < watched_.index;
-  if (!expired && holder.average_ns <= kAverageHoldNsMax) return;
+  if (!expired && excess_ns <= kHoldExcessNsMax) return;
   const int64_t backoff_ns_max = kLeaseBackoffFactorMax * backoff_ns_;
   const bool repeats = holder.backoff_ns != 0 && now_ns - holder.refused_until_ns < backoff_ns_max;
   const int64_t backoff_ns =

@@ -24,8 +24,8 @@ class HoldMonitor {
 
  private:
   struct Holder {
-    int64_t average_ns = 0;  // what it adds to a commit that is held
-    int64_t backoff_ns = 0;  // the length of its last refusal
+    int64_t repaid_at_ns = 0;  // when its delays will be within its share of the time again
+    int64_t backoff_ns = 0;    // the length of its last refusal
     int64_t refused_until_ns = 0;
   };
 

@@ -92,12 +92,18 @@ class HoldMonitorTest : public ::testing::Test {
   HoldMonitor monitor_{kBackoffMs * kNsPerMs};
 };
 
-TEST_F(HoldMonitorTest, RefusesOnlyAHolderThatIsSlowOnAverage) {
+TEST_F(HoldMonitorTest, RefusesOnlyAHolderThatDelaysForAShareOfTheTime) {
   AcknowledgeAfter(90);
   for (int i = 0; i < 100; ++i) AcknowledgeAfter(1);
   EXPECT_FALSE(RefusesIn(0));
   EXPECT_EQ(monitor_.held_ns(), 190 * kNsPerMs);
-  for (int i = 0; i < 100; ++i) AcknowledgeAfter(3);
+  for (int i = 0; i < 20; ++i) {
+    clock_.AdvanceMs(1000);
+    AcknowledgeAfter(55);
+  }
+  EXPECT_FALSE(RefusesIn(0));
+  // Under a processor quota, most acknowledgements are prompt.
+  for (int i = 0; i < 300; ++i) AcknowledgeAfter(i % 45 == 0 ? 55 : 1);
   EXPECT_TRUE(RefusesIn(0));
   EXPECT_FALSE(monitor_.Refuses(2, clock_.MonotonicNs()));
 }

@@ -31,6 +31,22 @@ TEST(SlowDiskDetector, FindsDiskFarSlowerThanPeers) {
   EXPECT_EQ(Observe(300, 5, 3000), Verdict::kSlow);
 }
 
+TEST(SlowDiskDetector, JudgesStallsByTheirShareOfTheTime) {
+  const auto finds_stalls_every = [](int64_t period_ms) {
+    SlowDiskDetector detector;
+    LogIndex persisted = 0;
+    for (int64_t now_ms = 0; now_ms < 15'000; now_ms += 10) {
+      const auto last = static_cast<LogIndex>(now_ms + 1);
+      if (now_ms % period_ms >= 250) persisted = last;
+      if (detector.Observe({now_ms * 1'000'000, last, last, persisted}) == Verdict::kSlow)
+        return true;
+    }
+    return false;
+  };
+  EXPECT_TRUE(finds_stalls_every(1000));
+  EXPECT_FALSE(finds_stalls_every(3000));
+}
+
 TEST(SlowDiskDetector, ToleratesDisksThatAreAllSlow) {
   EXPECT_EQ(Observe(3000, 2500, 60'000), Verdict::kHealthy);
   EXPECT_EQ(Observe(300, 100, 60'000), Verdict::kHealthy);
