@@ -79,7 +79,11 @@ void Simulation::Nemesis() {
     case 11:
       if (Node* leader = PickLeader(); profile_.transfers && leader != nullptr) {
         ++report_.transfers;
-        if (leader->raw->TransferLeadership(node.id).ok() && leader->id != node.id) {
+        if (leader->raw->lease_forfeited()) {
+          leader->raw->RenewTerm();
+        } else if (leader->id == node.id) {
+          leader->raw->Resign();
+        } else if (leader->raw->TransferLeadership(node.id).ok()) {
           transfer_target_ = node.id;
           transfer_deadline_ = now_ + profile_.tick_us * 5;
           if (profile_.partitions && random_.OneIn(2)) {

@@ -105,6 +105,7 @@ Status Cluster::Start() {
   KIWI_RETURN_IF_ERROR(admin_.Start(1s, [this] {
     if (set_.enabled()) set_.Refresh();
   }));
+  KIWI_RETURN_IF_ERROR(leader_watch_.Start());
   return transport_.Start();
 }
 

@@ -14,6 +14,7 @@
 #include "cluster/membership/address_book.h"
 #include "cluster/membership/checksums.h"
 #include "cluster/membership/cluster_options.h"
+#include "cluster/membership/leader_watch.h"
 #include "cluster/membership/membership_manager.h"
 #include "cluster/membership/peer_router.h"
 #include "cluster/membership/settings_exchange.h"
@@ -110,6 +111,7 @@ class Cluster {
   AddressBook addresses_;
   RemovalDetector removal_;
   MembershipManager manager_;
+  LeaderWatch leader_watch_{node_, &transport_, &calls_};
 };
 
 }  // namespace kiwi::membership

@@ -186,6 +186,9 @@ class Core {
   void CommitAlone();
   // Starts a transfer. The leader keeps accepting proposals until all read leases have expired.
   Status TransferLeadership(NodeId target);
+  // Makes a leader a follower that lets the other voters campaign first, for several election
+  // timeouts. Unlike a transfer, this needs no message to arrive. Does nothing on other nodes.
+  void Resign();
   // True if a transfer has failed after its target was told to campaign. This leader then has no
   // lease for the rest of its term.
   bool lease_forfeited() const { return lease_void_ && transferee_ == kNoNode && !votes_alone(); }

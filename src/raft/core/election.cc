@@ -233,7 +233,16 @@ void Core::SendTimeoutNow(NodeId target) {
   Send(std::move(m));
 }
 
+void Core::Resign() {
+  constexpr int kAbstainedTimeouts = 5;
+  if (role_ != Role::kLeader) return;
+  BecomeFollower(term_, kNoNode);
+  // This node has the longest log, so it would win any election that it entered.
+  election_timeout_ = kAbstainedTimeouts * options_.election_ticks_end();
+}
+
 // The election may ignore promises, because this leader has given up all leases that rely on them.
+// If the transfer's target has won the next term after all, this node cannot win that term too.
 void Core::RenewTerm() {
   if (!lease_forfeited() || !Promotable() || !conf_entries_.empty()) return;
   BecomeFollower(term_, kNoNode);

@@ -1,4 +1,6 @@
 """A leader is judged by its progress, and a state without leases ends by itself or is reported."""
+import time
+
 import pytest
 
 from testing.cluster import STEADY, Cluster, join, wait_condition
@@ -47,3 +49,37 @@ def test_a_leader_whose_heartbeats_take_longer_than_a_lease_says_so(start_cluste
     wait_condition(leader, "no-lease")
     ok(leader.command("FAULT.CLEAR"))
     wait_until("the condition ends", lambda: "no-lease" not in str(leader.status().get("conditions")))
+
+
+def keep_writing(node, seconds):
+    end = time.monotonic() + seconds
+    with node.client() as client:
+        while time.monotonic() < end:
+            ok(client.command("INCR", "n"))
+            time.sleep(0.1)
+
+
+def test_a_leader_whose_network_becomes_slow_gives_way(start_cluster):
+    cluster = start_cluster(PATIENT)
+    leader, followers = cluster.leader(), cluster.followers()
+    keep_writing(followers[0], 3)  # The followers learn the usual round trip.
+    ok(leader.command("FAULT.INJECT", "delay", 200, "from", leader.id))
+    wait_until("another node leads", lambda: ok(followers[0].command("INCR", "n")) and not leader.leads())
+    assert "giving up the leadership" in leader.log.read_text()
+    cluster.leader(other_than=leader)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault, nodes", [(("delay", 50), 3), (("delay", 200), 1), (("slow-disk", 7000), 2)],
+                         ids=["all links", "one follower", "the disks of all followers"])
+def test_a_leader_stays_if_no_other_would_do_better(start_cluster, fault, nodes):
+    cluster = start_cluster(PATIENT)
+    leader = cluster.leader()
+    term, slowed = leader.status()["term"], [*cluster.followers(), leader][:nodes]
+    keep_writing(leader, 3)
+    for node in slowed:
+        ok(node.command("FAULT.INJECT", *fault))
+    keep_writing(leader, 10)
+    assert leader.leads() and leader.status()["term"] == term
+    for node in slowed:
+        ok(node.command("FAULT.CLEAR"))
