@@ -184,6 +184,7 @@ void LeaderWatch::GiveWay(LeaderJudge::Verdict verdict) {
            "reason=\"{}\"",
            slow ? "it answers far more slowly than the other voters"
                 : "its entries do not reach the other voters");
+  node_.handover().NoteGivingWay();
   if (slow && !std::exchange(transfer_tried_, true) &&
       node_.handover().Transfer(raft::kNoNode).ok())
     return;

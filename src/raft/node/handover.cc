@@ -123,6 +123,11 @@ void Handover::StepDown(int64_t timeout_ms) {
   if (!ended) KIWI_LOG(kWarn, "no other node took over the leadership in time target={}", target);
 }
 
+void Handover::NoteGivingWay() {
+  constexpr int64_t kRememberedNs = 600'000'000'000;
+  gave_way_until_ns_ = clock_->MonotonicNs() + kRememberedNs;
+}
+
 void Handover::Tick(bool short_of_space) {
   if (!leads()) {
     if (std::exchange(watch_.leaving_as_slow, false)) left_as_slow_ns_ = clock_->MonotonicNs();
@@ -191,6 +196,7 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
                               : "hung",
              matches.best_voter);
   }
+  NoteGivingWay();
   watch_.attempt_ns = now_ns;
   watch_.leaving_as_slow = slow && !failed;
   (void)core.TransferLeadership(matches.best_voter);

@@ -2,6 +2,7 @@
 // hangs or is much slower than its peers' disks. Starts a new term after a transfer has failed.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <optional>
@@ -71,6 +72,10 @@ class Handover {
   // Hands over the leadership if this node's disk has failed, hangs or is slow. A nearly full disk
   // counts only as slow, because the peers' disks may be just as full. Tick thread only.
   void Tick(bool short_of_space);
+  // Records that this node gives up the leadership for a fault of its own. gave_way() then returns
+  // true for ten minutes. Both are thread-safe.
+  void NoteGivingWay();
+  bool gave_way() const { return clock_->MonotonicNs() < gave_way_until_ns_.load(); }
 
  private:
   // The state that Tick keeps during one term as leader.
@@ -99,6 +104,7 @@ class Handover {
   // When each peer was last seen unreachable. Used only within RaftDriver::Update.
   std::map<NodeId, int64_t> unreachable_ns_;
   std::optional<int64_t> left_as_slow_ns_;
+  std::atomic<int64_t> gave_way_until_ns_{INT64_MIN};
 };
 
 }  // namespace kiwi::raft

@@ -75,6 +75,7 @@ Vitals VitalsMeter::Read() const {
   }
   const membership::ClusterReport cluster = membership_.Report(/*tls=*/false);
   vitals.fault = cluster.node_fault;
+  vitals.gave_way = local_.node->handover().gave_way();
   if (cluster.leader_id != cluster.node_id) return vitals;
   for (const membership::MemberReport& member : cluster.members) {
     if (member.id != cluster.node_id) vitals.followers.push_back(VitalsOfFollower(member));

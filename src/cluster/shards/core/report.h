@@ -55,7 +55,8 @@ struct Vitals {
   Space memory;
   Space disk;
   Space maxmemory;
-  bool evicts = false;  // The node evicts keys to stay under maxmemory.
+  bool evicts = false;    // The node evicts keys to stay under maxmemory.
+  bool gave_way = false;  // The node has lately given up the leadership for a fault of its own.
   // Only a leader sends the following fields. The last three cover the slots that its shard owns.
   std::vector<FollowerVitals> followers;
   uint64_t slots = 0;
@@ -64,8 +65,8 @@ struct Vitals {
 
   static auto Fields(auto& v) {
     return std::tie(v.host, v.zone, v.fault, v.sync_us, v.load_percent, v.memory, v.disk,
-                    v.maxmemory, v.followers, v.slots, v.data_bytes, v.largest_slot_bytes,
-                    v.evicts);
+                    v.maxmemory, v.followers, v.slots, v.data_bytes, v.largest_slot_bytes, v.evicts,
+                    v.gave_way);
   }
 };
 

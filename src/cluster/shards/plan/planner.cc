@@ -777,7 +777,7 @@ Planner::Next Planner::SpreadLeaders() {
     if (!CooledDown(shard, &ShardHistory::transfers) || Migrating(shard)) continue;
     const std::string_view from = shard.Leader()->report->vitals.host;
     for (const NodeSurvey& node : shard.nodes) {
-      if (!CanLead(node)) continue;
+      if (!CanLead(node) || node.report->vitals.gave_way) continue;
       const std::string_view to = node.report->vitals.host;
       const int gap = leaders[from] - leaders[to];
       if (gap <= best_gap || Replacing(shard)) continue;

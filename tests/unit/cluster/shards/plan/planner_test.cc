@@ -118,6 +118,16 @@ TEST(Planner, EvensOutLeadersByHost) {
   EXPECT_EQ(world.actions().size(), 4U);
 }
 
+TEST(Planner, ReturnsNoLeadershipToNodeThatGaveWay) {
+  World world(6, 3);
+  for (ShardId shard = 1; shard <= 6; ++shard) {
+    for (uint64_t id = 1; id <= 3; ++id) world.node(shard, id).vitals.host = std::to_string(id);
+    world.node(shard, 3).vitals.gave_way = true;
+  }
+  ASSERT_GE(world.Settle(), 0);
+  for (ShardId shard = 1; shard <= 6; ++shard) EXPECT_NE(world.leader(shard), 3U);
+}
+
 TEST(Planner, SharesEmptySlotsByCountInSingleRanges) {
   World world(1, 1);
   world.AddShard(1);
