@@ -20,14 +20,19 @@
 #include <fstream>
 #include <map>
 #include <memory>
+#include <numeric>
 #include <set>
 #include <sstream>
 #include <utility>
 
+#include "backup/target.h"
+#include "base/function_ref.h"
+#include "base/mutex.h"
 #include "base/numbers.h"
 #include "base/random.h"
 #include "base/runtime/runtime.h"
 #include "base/text.h"
+#include "config/file.h"
 
 namespace kiwi::backup::s3 {
 namespace {
@@ -36,14 +41,32 @@ using TextMap = std::map<std::string, std::string>;
 
 // --- settings ---
 
-struct Settings {
-  std::string key_id;
+struct AccessKey {
+  std::string id;
   std::string secret;
   std::string session_token;
+};
+
+// A role whose temporary keys the Security Token Service (STS) issues for an OpenID Connect token.
+struct WebIdentity {
+  std::string token_file;
+  std::string role_arn;
+  std::string session_name;
+  std::string sts_endpoint;
+};
+
+struct Settings {
+  AccessKey key;
+  std::optional<WebIdentity> identity = {};  // If set, `key` must come from STS.
   std::string region;
   std::string endpoint;  // Empty for AWS.
   std::string ca_bundle;
 };
+
+std::string AwsHost(std::string_view service, const std::string& region) {
+  return fmt::format("{}.{}.amazonaws.com{}", service, region,
+                     region.starts_with("cn-") ? ".cn" : "");
+}
 
 std::string Variable(const char* name, const std::string& fallback = "") {
   const char* const value = std::getenv(name);
@@ -73,25 +96,41 @@ Result<Settings> ReadSettings() {
               profile == "default" ? profile : "profile " + profile, &stored);
   ReadSection(credentials, profile, &stored);
   stored.emplace("region", "us-east-1");
+  stored.emplace("role_session_name", "kiwi");
 
   const bool from_files = Variable("AWS_ACCESS_KEY_ID").empty();
   const auto credential = [&](const std::string& name) {
     return from_files ? stored[name] : std::string(TrimSpaces(Variable(AsciiUpper(name).c_str())));
   };
+  const std::string endpoint = Variable("AWS_ENDPOINT_URL", stored["endpoint_url"]);
   Settings settings = {
-      .key_id = credential("aws_access_key_id"),
-      .secret = credential("aws_secret_access_key"),
-      .session_token = credential("aws_session_token"),
+      .key = {.id = credential("aws_access_key_id"),
+              .secret = credential("aws_secret_access_key"),
+              .session_token = credential("aws_session_token")},
       .region = Variable("AWS_REGION", Variable("AWS_DEFAULT_REGION", stored["region"])),
-      .endpoint =
-          Variable("AWS_ENDPOINT_URL_S3", Variable("AWS_ENDPOINT_URL", stored["endpoint_url"])),
+      .endpoint = Variable("AWS_ENDPOINT_URL_S3", endpoint),
       .ca_bundle = Variable("AWS_CA_BUNDLE", stored["ca_bundle"])};
   while (settings.endpoint.ends_with('/')) settings.endpoint.pop_back();
-  if (!settings.key_id.empty() && !settings.secret.empty()) return settings;
-  return Status(StatusCode::kNetwork,
-                fmt::format("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
-                            "add the profile {} to {}",
-                            profile, credentials));
+
+  // As in the AWS tools, a web identity ranks below keys in variables, and above keys in files.
+  const std::string token_file =
+      Variable("AWS_WEB_IDENTITY_TOKEN_FILE", stored["web_identity_token_file"]);
+  if (from_files && !token_file.empty()) {
+    settings.identity = WebIdentity{
+        .token_file = token_file,
+        .role_arn = Variable("AWS_ROLE_ARN", stored["role_arn"]),
+        .session_name = Variable("AWS_ROLE_SESSION_NAME", stored["role_session_name"]),
+        .sts_endpoint =
+            Variable("AWS_ENDPOINT_URL_STS",
+                     endpoint.empty() ? "https://" + AwsHost("sts", settings.region) : endpoint)};
+    return settings;
+  }
+  if (!settings.key.id.empty() && !settings.key.secret.empty()) return settings;
+  return Status(
+      StatusCode::kNetwork,
+      fmt::format("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
+                  "AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN, or add the profile {} to {}",
+                  profile, credentials));
 }
 
 // --- encodings ---
@@ -218,6 +257,7 @@ struct Request {
   TextMap query = {};
   TextMap headers = {};  // Names are in lower case.
   std::string_view body;
+  std::string_view server = "the object store";  // For messages.
 };
 
 struct Response {
@@ -236,9 +276,9 @@ struct Response {
     if (transfer != CURLE_OK)
       return !Untrusted() && transfer != CURLE_URL_MALFORMAT &&
              transfer != CURLE_UNSUPPORTED_PROTOCOL;
-    constexpr std::array<std::string_view, 6> kCodes = {
+    constexpr std::array<std::string_view, 8> kCodes = {
         "BadDigest",      "ConditionalRequestConflict", "InternalError", "SlowDown",
-        "RequestTimeout", "XAmzContentSHA256Mismatch"};
+        "RequestTimeout", "XAmzContentSHA256Mismatch",  "ExpiredToken",  "IDPCommunicationError"};
     return (status >= 500 && status != 501) || status == 408 || status == 429 ||
            std::ranges::count(kCodes, code) != 0;
   }
@@ -249,8 +289,7 @@ struct Response {
 };
 
 std::string HttpUrl(const Settings& settings, const ObjectName& name, const TextMap& query) {
-  const std::string aws = fmt::format("s3.{}.amazonaws.com{}", settings.region,
-                                      settings.region.starts_with("cn-") ? ".cn" : "");
+  const std::string aws = AwsHost("s3", settings.region);
   std::string url;
   // AWS's certificates do not cover the host names of buckets that contain a dot.
   if (settings.endpoint.empty() && name.bucket.find('.') == std::string::npos) {
@@ -289,14 +328,14 @@ void Sign(std::string_view method, std::string_view url, const Settings& setting
 
   const std::vector<std::string> parts = {now.substr(0, 8), settings.region, "s3", "aws4_request"};
   const std::string scope = fmt::to_string(fmt::join(parts, "/"));
-  const std::string secret = "AWS4" + settings.secret;
+  const std::string secret = "AWS4" + settings.key.secret;
   std::vector<unsigned char> key(secret.begin(), secret.end());
   for (const std::string& part : parts) key = HmacSha256(key, part);
   const std::string text =
       fmt::format("AWS4-HMAC-SHA256\n{}\n{}\n{}", now, scope, Sha256Hex(canonical));
   headers["authorization"] =
       fmt::format("AWS4-HMAC-SHA256 Credential={}/{}, SignedHeaders={}, Signature={}",
-                  settings.key_id, scope, names, Hex(HmacSha256(key, text)));
+                  settings.key.id, scope, names, Hex(HmacSha256(key, text)));
 }
 
 using HeaderList = std::unique_ptr<curl_slist, decltype(&curl_slist_free_all)>;
@@ -304,7 +343,7 @@ using HeaderList = std::unique_ptr<curl_slist, decltype(&curl_slist_free_all)>;
 HeaderList HeadersOf(const Request& request, std::string_view url, const Settings& settings) {
   TextMap headers = request.headers;
   headers["x-amz-content-sha256"] = Sha256Hex(request.body);
-  headers["x-amz-security-token"] = settings.session_token;
+  headers["x-amz-security-token"] = settings.key.session_token;
   if (request.method == "PUT") headers["content-md5"] = Md5Base64(request.body);
   if (request.method.starts_with('P')) headers["content-type"] = "application/octet-stream";
   std::erase_if(headers, [](const auto& header) { return header.second.empty(); });
@@ -351,13 +390,15 @@ void ReadFailure(const Request& request, Response* response) {
   // The completion of an upload can fail after the server has sent the status 200.
   if (accepted && request.method != "POST") return;
   const Xml xml(response->body);
-  if (accepted && !xml.Has("/Error")) return;
+  // STS wraps its errors.
+  const std::string error = xml.Has("/ErrorResponse") ? "/ErrorResponse/Error" : "/Error";
+  if (accepted && !xml.Has(error)) return;
   constexpr size_t kMessageBytesMax = 300;
-  response->code = xml.Text("/Error/Code");
-  response->failure = fmt::format("the object store answers HTTP {}", response->status);
+  response->code = xml.Text(error + "/Code");
+  response->failure = fmt::format("{} answers HTTP {}", request.server, response->status);
   if (!response->code.empty()) {
     response->failure +=
-        " " + Printable(response->code + ": " + xml.Text("/Error/Message"), kMessageBytesMax);
+        " " + Printable(response->code + ": " + xml.Text(error + "/Message"), kMessageBytesMax);
   }
   const std::string& region = response->headers["x-amz-bucket-region"];
   if (response->status == 401 || response->status == 403) {
@@ -367,9 +408,9 @@ void ReadFailure(const Request& request, Response* response) {
   }
 }
 
-Result<Response> SendOnce(const Request& request) {
-  KIWI_ASSIGN_OR_RETURN(const ObjectName name, ParseUrl(request.url));
-  KIWI_ASSIGN_OR_RETURN(const Settings settings, ReadSettings());
+// Sends the method and the body of `request` to an HTTP URL. `headers` may be null.
+Result<Response> Exchange(const Request& request, const std::string& url, curl_slist* headers,
+                          const Settings& settings) {
   // Each thread keeps its handle, and with it the connection.
   thread_local const std::unique_ptr<CURL, decltype(&curl_easy_cleanup)> handle(curl_easy_init(),
                                                                                 curl_easy_cleanup);
@@ -377,11 +418,9 @@ Result<Response> SendOnce(const Request& request) {
   if (curl == nullptr) return Status(StatusCode::kNetwork, "cannot initialise libcurl");
   Response response;
   std::array<char, CURL_ERROR_SIZE> error{};
-  const std::string url = HttpUrl(settings, name, request.query);
-  const HeaderList headers = HeadersOf(request, url, settings);
   SetConnectionOptions(curl, settings);
   curl_easy_setopt(curl, CURLOPT_URL, url.c_str());
-  curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers.get());
+  curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
   curl_easy_setopt(curl, CURLOPT_NOBODY, request.method == "HEAD" ? 1L : 0L);
   if (request.method.starts_with('P')) {
     curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE,
@@ -404,25 +443,111 @@ Result<Response> SendOnce(const Request& request) {
     return response;
   }
   response.failure =
-      fmt::format("cannot reach the object store: {}{}",
+      fmt::format("cannot reach {}: {}{}", request.server,
                   error[0] != '\0' ? error.data() : curl_easy_strerror(response.transfer),
                   response.Untrusted() ? " (AWS_CA_BUNDLE names the CA)" : "");
   return response;
 }
 
-// Sends the request until it succeeds, fails for good, or has used up its attempts. Returns the
+// Repeats `attempt` until it succeeds, fails for good, or has used up its attempts. Returns the
 // last response, also if that is a failure.
-Result<Response> Send(const Request& request) {
+Result<Response> WithRetries(FunctionRef<Result<Response>()> attempt) {
   uint64_t attempts = 0;
   if (!ParseUint64(Variable("AWS_MAX_ATTEMPTS"), &attempts)) attempts = kAttemptsDefault;
   int stalls = 0;
   for (runtime::Backoff backoff(100ms, 5s);; --attempts) {
-    Result<Response> response = SendOnce(request);
-    if (!response.ok()) return response.status().WithContext(request.url);
+    Result<Response> response = attempt();
+    if (!response.ok()) return response;
     if (response->transfer == CURLE_OPERATION_TIMEDOUT) ++stalls;
     if (!response->Transient() || attempts <= 1 || stalls == kStallsMax) return response;
     runtime::Pause(backoff.Next());
   }
+}
+
+// Asks STS for a key. The token is read each time, because Kubernetes replaces it.
+Result<Response> AssumeRole(const WebIdentity& identity, const Settings& settings) {
+  KIWI_ASSIGN_OR_RETURN(const std::string token, config::ReadConfigFile(identity.token_file));
+  std::string form = fmt::format(
+      "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleSessionName={}&WebIdentityToken={}",
+      PercentEncoded(identity.session_name), PercentEncoded(TrimSpaces(token)));
+  // Some stores take the permissions from the token, and need no role.
+  if (!identity.role_arn.empty()) form += "&RoleArn=" + PercentEncoded(identity.role_arn);
+  const Request request = {
+      .method = "POST", .url = identity.sts_endpoint, .body = form, .server = "STS"};
+  return Exchange(request, request.url, nullptr, settings);
+}
+
+// Caches the temporary key of a web identity. A renewal is tried whenever half of the key's
+// remaining lifetime has passed, so an outage of STS matters only if it outlasts the key.
+// Thread-safe.
+class TemporaryKey {
+ public:
+  Result<AccessKey> Current(const WebIdentity& identity, const Settings& settings)
+      KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    const int64_t now_unix_s = std::time(nullptr);
+    if (now_unix_s < renew_unix_s_) return key_;
+    const bool valid = now_unix_s < expires_unix_s_;
+    const auto ask = [&] { return AssumeRole(identity, settings); };
+    const Status renewed = Adopt(valid ? ask() : WithRetries(ask));
+    if (!renewed.ok() && !valid) {
+      return Status(StatusCode::kNetwork,
+                    fmt::format("no credentials for the web identity from {}: {}",
+                                identity.sts_endpoint, renewed.message()));
+    }
+    renew_unix_s_ = std::midpoint(now_unix_s, expires_unix_s_);
+    return key_;
+  }
+
+  // Makes the next call try a renewal.
+  void Distrust() KIWI_EXCLUDES(mu_) {
+    MutexLock lock(mu_);
+    renew_unix_s_ = 0;
+  }
+
+ private:
+  Status Adopt(const Result<Response>& response) KIWI_REQUIRES(mu_) {
+    if (!response.ok()) return response.status();
+    if (!response->failure.empty()) return {StatusCode::kNetwork, response->failure};
+    const Xml xml(response->body);
+    const std::string path =
+        "/AssumeRoleWithWebIdentityResponse/AssumeRoleWithWebIdentityResult/Credentials/";
+    if (!xml.Has(path + "SecretAccessKey")) return {StatusCode::kNetwork, "the reply has no key"};
+    key_ = {.id = xml.Text(path + "AccessKeyId"),
+            .secret = xml.Text(path + "SecretAccessKey"),
+            .session_token = xml.Text(path + "SessionToken")};
+    constexpr int64_t kLifetimeSMin = 900;  // STS issues no key for a shorter time.
+    const Result<int64_t> expires_unix_ms = ParseUtc(xml.Text(path + "Expiration"));
+    expires_unix_s_ =
+        expires_unix_ms.ok() ? *expires_unix_ms / 1000 : std::time(nullptr) + kLifetimeSMin;
+    return {};
+  }
+
+  Mutex mu_;  // Held during a renewal, so that all threads share its result.
+  AccessKey key_ KIWI_GUARDED_BY(mu_);
+  int64_t renew_unix_s_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t expires_unix_s_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+Result<Response> SendOnce(const Request& request) {
+  static TemporaryKey temporary_key;
+  KIWI_ASSIGN_OR_RETURN(const ObjectName name, ParseUrl(request.url));
+  KIWI_ASSIGN_OR_RETURN(Settings settings, ReadSettings());
+  if (settings.identity) {
+    KIWI_ASSIGN_OR_RETURN(settings.key, temporary_key.Current(*settings.identity, settings));
+  }
+  const std::string url = HttpUrl(settings, name, request.query);
+  const HeaderList headers = HeadersOf(request, url, settings);
+  Result<Response> response = Exchange(request, url, headers.get(), settings);
+  // The key may have been revoked. The status must tell, because a reply to HEAD has no error code.
+  if (response.ok() && response->status >= 400 && response->status <= 403) temporary_key.Distrust();
+  return response;
+}
+
+Result<Response> Send(const Request& request) {
+  Result<Response> response = WithRetries([&request] { return SendOnce(request); });
+  if (!response.ok()) return response.status().WithContext(request.url);
+  return response;
 }
 
 // Like Send, but returns a failure as an error.

@@ -25,6 +25,7 @@ from testing.wait import wait_until
 
 BUCKET, KEY_ID, SECRET, REGION = "kiwi-test", "AKIAKIWI", "open/sesame+1", "eu-north-1"
 URL = f"s3://{BUCKET}"
+ROLE = "arn:aws:iam::1:role/kiwi+backup"
 PAGE_KEYS = 50
 PART_BYTES_MIN = 5 << 20
 
@@ -74,9 +75,10 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.loses_reply = False
         try:
             with store.lock:
-                store.authenticate(self)
+                if self.bucket:
+                    store.authenticate(self)
                 store.before(self)
-                status, headers, body = store.answer(self)
+                status, headers, body = store.answer(self) if self.bucket else store.assume_role(self)
         except Refusal as refusal:
             status, code = refusal.args
             headers, body = {}, f"<Error><Code>{code}</Code><Message>refused</Message></Error>".encode()
@@ -97,11 +99,13 @@ class FakeS3:
     """One bucket in memory. `objects` maps keys to bytes, and `credentials` key ids to a secret and a session token.
 
     `before` is called with each request. It may raise a Refusal, or set the request's `loses_reply`.
+    The path / is STS. It issues keys of ROLE for `web_token`, and says that they last `key_seconds`.
     """
 
     def __init__(self):
         self.objects, self.uploads, self._metadata = {}, {}, {}
         self.credentials = {KEY_ID: (SECRET, None)}
+        self.web_token, self.key_seconds = "first.token", 3600
         self.before = lambda request: None
         self.lock = threading.RLock()
         self._server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
@@ -150,6 +154,20 @@ class FakeS3:
         if (signed["x-amz-content-sha256"], signed.get("content-md5", md5)) != (
                 hashlib.sha256(request.body).hexdigest(), md5):
             raise Refusal(400, "BadDigest")
+
+    def assume_role(self, request):
+        action = "AssumeRoleWithWebIdentity"
+        if dict(urllib.parse.parse_qsl(request.body.decode())) != {
+                "Action": action, "Version": "2011-06-15", "RoleArn": ROLE, "RoleSessionName": "kiwi",
+                "WebIdentityToken": self.web_token}:
+            return 400, {}, b"<ErrorResponse><Error><Code>InvalidIdentityToken</Code></Error></ErrorResponse>"
+        key = {name: secrets.token_hex(8) for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")}
+        self.credentials[key["AccessKeyId"]] = key["SecretAccessKey"], key["SessionToken"]
+        key["Expiration"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + self.key_seconds))
+        text = "".join(f"<{name}>{value}</{name}>" for name, value in key.items())
+        for name in ("Credentials", f"{action}Result", f"{action}Response"):
+            text = f"<{name}>{text}</{name}>"
+        return 200, {}, text.encode()
 
     def answer(self, request):
         """Carries out the request, and returns the status, the headers and the body of the reply."""

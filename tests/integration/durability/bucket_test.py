@@ -10,7 +10,7 @@ import pytest
 from testing.ctl import ctl, ctl_command, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
-from testing.object_store import KEY_ID, SECRET, URL, FakeS3, Refusal, SeaweedFS
+from testing.object_store import KEY_ID, ROLE, SECRET, URL, FakeS3, Refusal, SeaweedFS
 from testing.resp import ok
 from testing.server import PROCESS_SECONDS, Server
 from testing.wait import join_all, wait_until
@@ -241,6 +241,47 @@ def test_the_archiver_outlasts_an_outage_and_a_change_of_credentials(node, store
                         f"aws_session_token = {store.credentials['NEW'][1]}\n")
         archiver.await_write(node, "after")
     assert restored_digest(ARCHIVE) == digest(node)
+
+
+@pytest.fixture
+def token_file(store, monkeypatch, tmp_path):
+    """Replaces the keys of the store with a web identity."""
+    file = tmp_path / "token"
+    file.write_text(store.web_token + "\n")
+    store.credentials = {}
+    for name, value in {"AWS_ACCESS_KEY_ID": "", "AWS_ROLE_ARN": ROLE, "AWS_WEB_IDENTITY_TOKEN_FILE": file}.items():
+        monkeypatch.setenv(name, str(value))
+    return file
+
+
+def test_a_web_identity_needs_one_key_and_its_failures_are_named(node, store, token_file):
+    succeeded(ctl("backup", BACKUP, node=node))
+    assert len(store.credentials) == 1
+    store.web_token = "another.token"
+    assert "InvalidIdentityToken" in refusal(ctl("check", BACKUP))
+    store.before = refusing("POST", "^/$", 404, "NotFound")
+    assert "STS answers HTTP 404" in refusal(ctl("check", BACKUP)), "the backup must not seem to be missing"
+    token_file.unlink()
+    assert str(token_file) in refusal(ctl("check", BACKUP))
+
+
+def test_the_archiver_renews_the_key_of_its_web_identity(node, store, token_file, tmp_path):
+    with Archiver(node, tmp_path / "archiver.log") as archiver:
+        archiver.await_line("stored a backup")
+        store.before = refusing("POST|PUT", "", 403, "AccessDenied")
+        ok(node.command("SET", "refused", 1))
+        archiver.await_line("AccessDenied")
+        store.before = refusing("POST", "^/$")
+        key_id, (secret, token) = next(iter(store.credentials.items()))
+        reader = {"AWS_ACCESS_KEY_ID": key_id, "AWS_SECRET_ACCESS_KEY": secret, "AWS_SESSION_TOKEN": token}
+        archiver.wait_until("it works while STS is down", lambda: "refused" in ctl("log", ARCHIVE, env=reader).stdout)
+
+        token_file.write_text("second.token")
+        with store.lock:
+            store.before, store.web_token, store.credentials, store.key_seconds = working, "second.token", {}, 1
+        archiver.await_write(node, "after a revocation")
+        issued = len(store.credentials)
+        wait_until("the key is renewed unasked", lambda: node.command("INCR", "n") and len(store.credentials) > issued)
 
 
 def test_one_of_two_archivers_stops(node, store, tmp_path):
