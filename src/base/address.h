@@ -33,4 +33,17 @@ inline Result<Address> ParseAddress(std::string_view text) {
   return Address{.host = std::string(host), .port = static_cast<int>(port)};
 }
 
+// Returns the part of `host` that messages show. The host of a Kubernetes pod is cut to the pod's
+// name. A loopback address gives an empty string, because it names no machine.
+inline std::string_view MachineName(std::string_view host) {
+  if (host.starts_with("127.") || host == "::1") return {};
+  return host.find(".svc.") == host.npos ? host : host.substr(0, host.find('.'));
+}
+
+// Returns a node's id with its MachineName, if it has one: "2 (db2.example.com)".
+inline std::string NodeLabel(uint64_t id, std::string_view host) {
+  const std::string name(MachineName(host));
+  return name.empty() ? std::to_string(id) : std::to_string(id) + " (" + name + ")";
+}
+
 }  // namespace kiwi

@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "base/log_file.h"
+#include "base/log_hosts.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "base/trace.h"
@@ -132,6 +133,7 @@ void FlushLog() { Sink()->flush(); }
 
 void LogLine(size_t module, LogLevel level, std::string line) {
   constexpr size_t kLineBytesMax = 8 << 10;
+  AppendLogHosts(&line);
   line = Printable(line, kLineBytesMax);
   if (const std::string* const trace = TraceScope::Current()) {
     KeepTraceLine(*trace, kLogModules[module], line);

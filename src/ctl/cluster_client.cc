@@ -89,11 +89,12 @@ Status OutcomeUnknown(const Status& broken) {
 }
 
 std::string ExplainMissingLeader(const Value& status) {
-  const std::string node = "node " + status["node_id"].text;
+  const std::string node = "node " + MemberLabel(status, status["node_id"]);
   if (status["state"].text != "serving") return node + " is " + status["write_fault"].text;
   const std::string& leader = status["leader_id"].text;
   if (leader.empty() || leader == "0") return node + " answers, but knows no leader";
-  return node + " answers, but the leader, node " + leader + ", cannot be reached from here";
+  return node + " answers, but the leader, node " + MemberLabel(status, status["leader_id"]) +
+         ", cannot be reached from here";
 }
 
 // Returns a connection to the node, with its RAFT.STATUS in `proof`.

@@ -8,6 +8,8 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "ctl/member.h"
+
 namespace kiwi::ctl {
 namespace {
 
@@ -19,13 +21,6 @@ Severity SeverityNamed(const std::string& name) {
     if (name == NameOf(severity)) return severity;
   }
   return Severity::kDegraded;
-}
-
-// Returns text such as "node 1, 2 of shard 3", or an empty string for the cluster as a whole.
-std::string PlaceOf(const std::string& shard, const std::vector<std::string>& nodes) {
-  if (nodes.empty()) return shard;
-  return fmt::format("node{} {}{}{}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "),
-                     shard.empty() ? "" : " of ", shard);
 }
 
 // Returns why a member keeps a rolling restart from continuing, or an empty string. `own` is its
@@ -73,17 +68,32 @@ std::vector<Finding> ConditionsOf(const Value& status) {
   return found;
 }
 
+std::string Findings::PlaceOf(const std::string& shard, std::vector<std::string> nodes) const {
+  if (nodes.empty()) return shard;
+  for (std::string& node : nodes) {
+    if (const auto label = labels_.find({shard, node}); label != labels_.end())
+      node = label->second;
+  }
+  return fmt::format("node{} {}{}{}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "),
+                     shard.empty() ? "" : " of ", shard);
+}
+
 void Findings::AddGroup(const std::string& shard, const Value& status,
                         const std::map<std::string, Value>& members) {
   std::map<std::string, const Value*> nodes = {{status["node_id"].text, &status}};
   for (const auto& [id, own] : members) nodes.emplace(id, &own);
+  for (const auto& [id, own] : nodes) labels_[{shard, id}] = MemberLabel(*own, (*own)["node_id"]);
+  for (const Value& entry : status["members"].items)
+    labels_[{shard, entry["id"].text}] = MemberLabel(status, entry["id"]);
   const bool any_passes =
       std::ranges::any_of(nodes, [](const auto& node) { return PassesWritesOn(*node.second); });
   for (const auto& [id, own] : nodes) {
     // If the leader stops next, the others must already be connected to each other.
     for (const Value& other : (*own)["members"].items) {
-      if (!IsReachable(other) || other["ready"].text == "no")
-        unseen_ = PlaceOf(shard, {id}) + ": it does not see node " + other["id"].text + " as ready";
+      if (!IsReachable(other) || other["ready"].text == "no") {
+        unseen_ = PlaceOf(shard, {id}) + ": it does not see node " +
+                  MemberLabel(*own, other["id"]) + " as ready";
+      }
     }
     for (Finding& finding : ConditionsOf(*own)) {
       // min-replicas-to-write applies only to a node's own clients.

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <map>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/health/conditions.h"
@@ -60,7 +61,10 @@ class Findings {
   };
 
   void Merge(Finding finding);
+  // Returns text such as "node 2 (kiwi-1) of shard 3", or nothing for the cluster as a whole.
+  std::string PlaceOf(const std::string& shard, std::vector<std::string> nodes) const;
 
+  std::map<std::pair<std::string, std::string>, std::string> labels_;  // By shard and node id.
   std::vector<Finding> findings_;
   std::vector<Progress> members_;
   std::string outage_;  // The first reason why the cluster is down.

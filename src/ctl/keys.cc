@@ -139,7 +139,7 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
     for (const storage::KeyId id : retired) {
       if (status["encryption_keys_needed"].text.find(KeyName(id)) == std::string::npos) continue;
       return RefuseKeyEdit(fmt::format("node {} still needs the key {}: run {} rotate-key",
-                                       status["node_id"].text, KeyName(id),
+                                       MemberLabel(status, status["node_id"]), KeyName(id),
                                        CtlCommand(clusters, {*ParseAddress(address)})));
     }
   }

@@ -36,6 +36,7 @@
 #include "ctl/import/import.h"
 #include "ctl/keys.h"
 #include "ctl/local_cluster.h"
+#include "ctl/member.h"
 #include "ctl/offline/commands.h"
 #include "ctl/ok_to_stop.h"
 #include "ctl/output.h"
@@ -146,7 +147,7 @@ Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
   return {.loss = fmt::format(
               "This will replace all users of {} with those in the aclfile of node {}.\n"
               "Users that are not in the file are deleted, and their clients disconnected.",
-              NameCluster(status), status["node_id"].text)};
+              NameCluster(status), MemberLabel(status, status["node_id"]))};
 }
 
 Preview PreviewSkipPoison(const Value& status, const Words& args) {

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/address.h"
 #include "ctl/queries.h"
 
 namespace kiwi::ctl {
@@ -64,6 +65,15 @@ std::vector<Member> OtherMembers(const client::Value& raft_status) {
     members.push_back(ListedMember(member, raft_status));
   }
   return members;
+}
+
+std::string MemberLabel(const client::Value& raft_status, const client::Value& id) {
+  std::string text = id.text == raft_status["node_id"].text ? raft_status["raft_address"].text : "";
+  for (const client::Value& member : raft_status["members"].items) {
+    if (member["id"].text == id.text) text = member["address"].text;
+  }
+  const Result<Address> address = ParseAddress(text);
+  return address.ok() ? NodeLabel(static_cast<uint64_t>(id.number()), address->host) : id.text;
 }
 
 Status RefusalBy(const Address& server, const client::Value& error) {

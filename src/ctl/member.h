@@ -44,6 +44,9 @@ Member ListedMember(const client::Value& entry, const client::Value& raft_status
 // Returns the members in a reply to RAFT.STATUS, except the node that sent the reply.
 std::vector<Member> OtherMembers(const client::Value& raft_status);
 
+// Returns the NodeLabel of the node `id` according to a reply to RAFT.STATUS, such as "2 (kiwi-1)".
+std::string MemberLabel(const client::Value& raft_status, const client::Value& id);
+
 // Turns an error reply into kUnavailable if it is transient, and otherwise into kInvalidArgument.
 Status RefusalBy(const Address& server, const client::Value& error);
 

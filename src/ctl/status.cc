@@ -43,11 +43,11 @@ std::string Megabytes(const Value& bytes) {
 
 // Describes the progress of a snapshot transfer. bytes_estimated is the compressed size on disk, so
 // bytes_done may exceed it.
-std::string DescribeSnapshot(const Value& snapshot) {
+std::string DescribeSnapshot(const Value& status, const Value& snapshot) {
   const bool sending = snapshot["direction"].text == "sending";
   const bool exceeded = snapshot["bytes_done"].number() > snapshot["bytes_estimated"].number();
   return std::string(sending ? "sending" : "receiving") + " a snapshot " +
-         (sending ? "to" : "from") + " node " + snapshot["peer"].text + ": " +
+         (sending ? "to" : "from") + " node " + MemberLabel(status, snapshot["peer"]) + ": " +
          Megabytes(snapshot["bytes_done"]) +
          (exceeded ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"]));
 }
@@ -56,7 +56,8 @@ std::string DescribeSnapshot(const Value& snapshot) {
 std::string ListSnapshots(const Value& status) {
   std::string text;
   for (const Value& snapshot : status["snapshots"].items)
-    text += "; node " + status["node_id"].text + " is " + DescribeSnapshot(snapshot);
+    text += "; node " + MemberLabel(status, status["node_id"]) + " is " +
+            DescribeSnapshot(status, snapshot);
   return text;
 }
 
@@ -214,7 +215,7 @@ std::string DescribeStandbys(const std::string& label, const Value& status) {
   for (const Value& member : status["members"].items) {
     if (member["standby"].text != "yes" || member["role"].text != "learner") continue;
     const double lag_s = static_cast<double>(member["lag_ms"].number()) / 1000;
-    text += fmt::format("{}standby: node {} {}\n", label, member["id"].text,
+    text += fmt::format("{}standby: node {} {}\n", label, MemberLabel(status, member["id"]),
                         member["match"].number() <= 0 ? "has an unknown lag"
                                                       : fmt::format("lags by {:.1f} s", lag_s));
   }
@@ -223,12 +224,13 @@ std::string DescribeStandbys(const std::string& label, const Value& status) {
 
 std::string DescribeGroup(const GroupStatus& group) {
   const Value& status = group.status;
-  const std::string leader = status["leader_id"].text;
+  const std::string leader = status["leader_id"].text == "0"
+                                 ? "no leader"
+                                 : "leader " + MemberLabel(status, status["leader_id"]);
   std::string text = "cluster " + status["cluster_id"].text + ", generation " +
-                     status["generation"].text + ", term " + status["term"].text + ", " +
-                     (leader == "0" ? "no leader" : "leader " + leader) + ", committed " +
-                     status["commit_index"].text + "; seen by node " + status["node_id"].text +
-                     "\n";
+                     status["generation"].text + ", term " + status["term"].text + ", " + leader +
+                     ", committed " + status["commit_index"].text + "; seen by node " +
+                     MemberLabel(status, status["node_id"]) + "\n";
   std::vector<TableRow> rows = {{"node", "role", "raft", "clients", "link", "state", "match",
                                  "applied", "lag", "lag ms", "contact ms"}};
   for (const Value& member : status["members"].items) {
@@ -238,7 +240,8 @@ std::string DescribeGroup(const GroupStatus& group) {
                     Cell(member["lag_ms"]), Cell(member["last_contact_ms"])});
   }
   text += Table(rows);
-  for (const Value& snapshot : status["snapshots"].items) text += DescribeSnapshot(snapshot) + "\n";
+  for (const Value& snapshot : status["snapshots"].items)
+    text += DescribeSnapshot(status, snapshot) + "\n";
   return text + DescribeStandbys("", status) + DescribeBackups("", status);
 }
 
@@ -249,8 +252,8 @@ std::string WriteFault(const Value& status) {
   if (conditions.empty() || conditions.front().severity != health::Severity::kUnavailable)
     return {};
   const Finding& first = conditions.front();
-  return fmt::format("node {} cannot commit writes: {}: {}", status["node_id"].text, first.name,
-                     first.message);
+  return fmt::format("node {} cannot commit writes: {}: {}", MemberLabel(status, status["node_id"]),
+                     first.name, first.message);
 }
 
 std::string DescribeCluster(const Value& status) { return DescribeGroup({.status = status}); }
@@ -440,7 +443,7 @@ std::string Overview::Activities() const {
                           migration["state"].text);
     }
     for (const Value& snapshot : reports_[i].group.status["snapshots"].items)
-      text += fmt::format("{}: {}\n", label, DescribeSnapshot(snapshot));
+      text += fmt::format("{}: {}\n", label, DescribeSnapshot(reports_[i].group.status, snapshot));
     text += DescribeStandbys(label + ": ", reports_[i].group.status);
     text += DescribeBackups(label + ": ", reports_[i].group.status);
   }
@@ -619,7 +622,7 @@ Result<std::vector<NodeTrace>> CollectTraces(const ClusterClientOptions& options
   const auto is_missing = [&](const Value& node_id) {
     return std::ranges::count(nodes, node_id.text + suffix, &NodeTrace::name) == 0;
   };
-  Value members;
+  Value listing;  // The last reply to RAFT.STATUS.
   Status last;
   for (size_t i = 0; i < addresses.size(); ++i) {
     const Address node = addresses[i];
@@ -634,12 +637,13 @@ Result<std::vector<NodeTrace>> CollectTraces(const ClusterClientOptions& options
     // Add each node only once, even if it is reached at two addresses.
     if (const Value& own = (*status)["node_id"]; is_missing(own))
       nodes.push_back({own.text + suffix, node, trace->items});
-    members = (*status)["members"];
+    listing = *status;
     AddMemberAddresses(*status, &addresses);
   }
   if (nodes.empty()) return last;
-  for (const Value& member : members.items) {
-    if (is_missing(member["id"])) PrintNote("node " + member["id"].text + suffix + kTraceMissing);
+  for (const Value& member : listing["members"].items) {
+    if (is_missing(member["id"]))
+      PrintNote("node " + MemberLabel(listing, member["id"]) + suffix + kTraceMissing);
   }
   return nodes;
 }

@@ -82,9 +82,9 @@ uint64_t CountClients(const peers::Outcome<request::ClientCount>& outcome) {
 }
 
 // Replies that the command has run on only some nodes. `effect` says what it has done there.
-void ReplyIncomplete(const std::set<raft::NodeId>& silent, const std::string& effect,
+void ReplyIncomplete(const std::string& silent, const std::string& effect,
                      resp::ReplyWriter& reply) {
-  reply.Error(std::string(request::kIncompleteCode) + " " + peers::NameNodes(silent) +
+  reply.Error(std::string(request::kIncompleteCode) + " " + silent +
               " did not answer, so the command may not have taken effect there; " + effect);
 }
 
@@ -126,7 +126,7 @@ void ClientKill(Context& ctx) {
   const auto write = [named, old_form](const auto& outcome, resp::ReplyWriter& reply) {
     const uint64_t closed = CountClients(outcome);
     if (!outcome.silent.empty() && (named == 0 || closed < named)) {
-      return ReplyIncomplete(outcome.silent,
+      return ReplyIncomplete(outcome.NameSilent(),
                              "connections closed elsewhere: " + std::to_string(closed), reply);
     }
     if (!old_form) return reply.Integer(static_cast<int64_t>(closed));
@@ -142,7 +142,7 @@ void PauseAllNodes(Context& ctx, const request::PauseClients& pause) {
   ReplyForAllNodes(ctx, request::kPauseClients, pause, request::PauseHere(*ctx.server, pause),
                    [effect](const auto& outcome, resp::ReplyWriter& reply) {
                      outcome.silent.empty() ? reply.Ok()
-                                            : ReplyIncomplete(outcome.silent, effect, reply);
+                                            : ReplyIncomplete(outcome.NameSilent(), effect, reply);
                    });
 }
 
@@ -177,7 +177,7 @@ void Unblock(Context& ctx) {
       [](const auto& outcome, resp::ReplyWriter& reply) {
         if (outcome.silent.empty())
           return reply.Integer(static_cast<int64_t>(CountClients(outcome)));
-        ReplyIncomplete(outcome.silent, "the other nodes do not have this client", reply);
+        ReplyIncomplete(outcome.NameSilent(), "the other nodes do not have this client", reply);
       });
 }
 

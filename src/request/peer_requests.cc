@@ -108,7 +108,7 @@ std::optional<Step> PeerLookups::LookUpTarget(Batch& batch, Request& request) {
     if (target.id != 0 || outcome->silent.empty()) return std::nullopt;
     return recorder_.Reject(batch, request,
                             std::string(kNoRedirectTargetError) + ", or belongs to " +
-                                peers::NameNodes(outcome->silent) + ", which did not answer");
+                                outcome->NameSilent() + ", which did not answer");
   };
   return AwaitRound(batch, request, round.ended, finish);
 }

@@ -1,8 +1,5 @@
 #include "clients/peers/peer_calls.h"
 
-#include <spdlog/fmt/fmt.h>
-#include <spdlog/fmt/ranges.h>
-
 #include <tuple>
 
 #include "base/fields.h"
@@ -27,14 +24,10 @@ struct Envelope {
 
 void WarnIgnored(raft::NodeId from, std::string_view why) {
   static LogLimiter limiter(10'000);
-  if (limiter.Due()) KIWI_LOG(kWarn, "ignored a message of a node from={} error=\"{}\"", from, why);
+  if (limiter.Due()) KIWI_LOG(kWarn, "ignored a message of a node peer={} error=\"{}\"", from, why);
 }
 
 }  // namespace
-
-std::string NameNodes(const std::set<raft::NodeId>& nodes) {
-  return fmt::format("node{} {}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "));
-}
 
 PeerCalls::PeerCalls(raft::NodeId self, bool acts_as_one, runtime::Runtime* runtime)
     : self_(self), acts_as_one_(acts_as_one), runtime_(*runtime) {
@@ -160,6 +153,7 @@ void PeerCalls::Respond(raft::NodeId to, uint64_t id, const Result<std::string>&
 
 void PeerCalls::SetMembers(const raft::Membership& membership) {
   MutexLock lock(mu_);
+  membership_ = std::make_shared<raft::Membership>(membership);
   others_.clear();
   for (const raft::Member& member : membership.members) {
     if (member.id != self_) others_.push_back(member.id);

@@ -39,6 +39,12 @@ struct Outcome {
   std::map<raft::NodeId, Reply> replies;
   // The members that have not replied. They may or may not carry out the request.
   std::set<raft::NodeId> silent;
+  std::shared_ptr<const raft::Membership> membership = {};  // Null unless members were called.
+
+  // Returns a text such as "node 3 (kiwi-2)". `silent` must not be empty.
+  std::string NameSilent() const {
+    return membership->NamesOf(std::vector<raft::NodeId>(silent.begin(), silent.end()));
+  }
 };
 
 // A call to all other members. Read `outcome` only after `ended` has completed.
@@ -55,9 +61,6 @@ bool IsConclusive(const Reply& reply) {
   if constexpr (requires { reply.conclusive; }) return reply.conclusive;
   return false;
 }
-
-// Returns the members as in "node 3" or "nodes 2, 3".
-std::string NameNodes(const std::set<raft::NodeId>& nodes);
 
 // The class is thread-safe, and no method blocks.
 class PeerCalls final : public rpc::Server, public rpc::Client<raft::NodeId> {
@@ -147,6 +150,7 @@ class PeerCalls final : public rpc::Server, public rpc::Client<raft::NodeId> {
   std::atomic<bool> any_{false};
 
   mutable Mutex mu_;
+  std::shared_ptr<const raft::Membership> membership_ KIWI_GUARDED_BY(mu_);
   std::vector<raft::NodeId> others_ KIWI_GUARDED_BY(mu_);
   std::set<raft::NodeId> up_ KIWI_GUARDED_BY(mu_);
   // The peers whose stream to this node is up.
@@ -189,6 +193,10 @@ Round<Reply> PeerCalls::CallAll(const rpc::Method<Request, Reply>& method,
   };
   Round<Reply> round;
   const auto members = BeginRound(method.timeout);
+  {
+    MutexLock lock(mu_);
+    round.outcome->membership = membership_;
+  }
   const auto tally =
       std::make_shared<Tally>(round.outcome, round.ended.Completion(), members.size());
   if (members.empty()) tally->end({});

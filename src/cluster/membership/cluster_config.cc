@@ -494,8 +494,8 @@ std::string ClusterConfig::Describe(const SettingsView& view) const {
                     config::FormatNumber(setting.row, view.in_force.*setting.value));
     if (const std::vector<raft::NodeId> ids = view.Disagreeing(setting); is_new && !ids.empty()) {
       clause +=
-          fmt::format(" until {} {} {} with the same value", ids.size() == 1 ? "node" : "nodes",
-                      fmt::join(ids, ", "), ids.size() == 1 ? "runs" : "run");
+          fmt::format(" until {} {} with the same value", engine_.node().membership().NamesOf(ids),
+                      ids.size() == 1 ? "runs" : "run");
     }
     clauses.push_back(std::move(clause));
   }

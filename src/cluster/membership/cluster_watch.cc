@@ -71,9 +71,10 @@ void ClusterWatch::HandOverShard() {
   // Try a different voter each time, because the target may be down, or may also lack
   // cluster-enabled.
   const raft::NodeId target = others[handovers_++ % others.size()];
-  KIWI_LOG(kWarn,
-           "handing over the leadership, because a node of a shard needs cluster-enabled yes to={}",
-           target);
+  KIWI_LOG(
+      kWarn,
+      "handing over the leadership, because a node of a shard needs cluster-enabled yes peer={}",
+      target);
   (void)node.handover().Transfer(target);
 }
 

@@ -402,7 +402,7 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
   reads_stalled_ = reads_ms > (reads_stalled_ ? 0 : limit_ms);
   writes_stalled_ = writes_ms > (writes_stalled_ ? 0 : limit_ms);
 
-  const std::string leader = "the leader, " + Named(status.leader);
+  const std::string leader = "the leader, " + status.membership.NameOf(status.leader);
   std::string reads;
   if ((probes.refused && !explained) || reads_stalled_) {
     reads = fmt::format("no read has completed for {} s: ", reads_ms / 1000) +
@@ -454,16 +454,17 @@ void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
     const auto link = std::ranges::find(links, other.id, &raft::PeerLinkStats::id);
     const auto progress = std::ranges::find(status.peers, other.id, &raft::Core::PeerProgress::id);
     if (link == links.end() || !link->connected || link->SilentMs() >= health::kLateMs) {
-      down.push_back(Named(other.id) + " is down, or cut off from this node");
+      down.push_back(status.membership.NameOf(other.id) + " is down, or cut off from this node");
     } else if (const auto health = HealthOf(other.id); health && !health->problem.empty()) {
-      behind.push_back(Named(other.id) + " reports " + health->problem);
+      behind.push_back(status.membership.NameOf(other.id) + " reports " + health->problem);
     } else if (progress == status.peers.end()) {
       continue;  // Only the leader knows which entries a member has stored.
     } else if (progress->state == "snapshot") {
-      behind.push_back(Named(other.id) + " is catching up from a snapshot");
+      behind.push_back(status.membership.NameOf(other.id) + " is catching up from a snapshot");
     } else if (const int64_t lag_ms = cluster->LagOf(*progress, status.last_index).ms;
                lag_ms >= health::kLateMs) {
-      behind.push_back(fmt::format("{} lags by {} s", Named(other.id), lag_ms / 1000));
+      behind.push_back(
+          fmt::format("{} lags by {} s", status.membership.NameOf(other.id), lag_ms / 1000));
     }
   }
   const bool standby = cluster != nullptr && cluster->self().standby;

@@ -11,6 +11,7 @@
 
 namespace kiwi::membership {
 
+// Use raft::Membership::NameOf instead, unless the host is unknown or the message has the address.
 inline std::string Named(raft::NodeId id) { return "node " + std::to_string(id); }
 
 inline Status Invalid(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }

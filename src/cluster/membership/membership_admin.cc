@@ -127,7 +127,7 @@ Status MembershipAdmin::PromoteNode(uint64_t id, bool force) {
 
 Status MembershipAdmin::RemoveNode(uint64_t id, bool force) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
-  KIWI_LOG(kInfo, "removing a node id={} force={}", id, force);
+  KIWI_LOG(kInfo, "removing a node node={} force={}", id, force);
   return cluster->manager().RemoveNode(id, force);
 }
 

@@ -102,7 +102,8 @@ Status CheckNewMember(const raft::Membership& now, const raft::Member& member) {
     return Invalid("the cluster has " + std::to_string(kMembersMax) +
                    " members, which is the limit");
   }
-  if (now.Find(member.id) != nullptr) return Invalid(Named(member.id) + " is already a member");
+  if (now.Find(member.id) != nullptr)
+    return Invalid(now.NameOf(member.id) + " is already a member");
   const std::string id = "node id " + std::to_string(member.id);
   const std::string hint = "; the next free one is " + std::to_string(now.last_id + 1);
   if (member.id <= now.last_id) return Invalid(id + " was used before" + hint);
@@ -231,8 +232,8 @@ void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
   for (const raft::Member& member : status.membership.members) {
     if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
     if (node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kRemove, member.id)).ok()) {
-      KIWI_LOG(kInfo, "removing a stopped member beyond raft.size-file node={} host={} size={}",
-               member.id, member.raft_host, set_->size());
+      KIWI_LOG(kInfo, "removing a stopped member beyond raft.size-file node={} size={}", member.id,
+               set_->size());
     }
     return;  // Raft allows one change at a time.
   }
@@ -265,10 +266,11 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   const auto& voters = status.membership.voters;
   if (raft::Contains(voters, id)) return {};
   if (IsStandby(status.membership, id))
-    return Invalid(Named(id) + " is a standby; restart it with raft.standby no");
+    return Invalid(status.membership.NameOf(id) + " is a standby; restart it with raft.standby no");
   if (!force && HasEnoughVoters(status)) {
     return Invalid(std::to_string(voters.size()) +
-                   " nodes vote, which is the limit (raft.replication-factor); " + Named(id) +
+                   " nodes vote, which is the limit (raft.replication-factor); " +
+                   status.membership.NameOf(id) +
                    " will replace a voter that is removed; FORCE overrides");
   }
   const auto peer = std::find_if(status.peers.begin(), status.peers.end(),
@@ -278,7 +280,7 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   const bool answers = peer != status.peers.end() && peer->recently_active && peer->match > 0;
   const bool caught_up = answers && peer->match + kPromoteLag >= status.last_index;
   if (!force && !caught_up) {
-    return Invalid(Named(id) +
+    return Invalid(status.membership.NameOf(id) +
                    " has not caught up yet and would slow the cluster down; FORCE overrides");
   }
   KIWI_RETURN_IF_ERROR(
@@ -293,7 +295,7 @@ Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
   const auto& voters = status.membership.voters;
   if (raft::Contains(voters, id)) {
     const size_t remaining = voters.size() - 1;
-    if (remaining == 0) return Invalid(Named(id) + " is the only voter");
+    if (remaining == 0) return Invalid(status.membership.NameOf(id) + " is the only voter");
     KIWI_RETURN_IF_ERROR(CheckMajority(ReachableVoters(status, id), remaining));
   }
   // Transfer the leadership first. If a leader removed itself, the cluster would have no leader

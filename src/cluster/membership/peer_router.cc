@@ -1,7 +1,9 @@
 #include "cluster/membership/peer_router.h"
 
+#include <map>
 #include <utility>
 
+#include "base/log_hosts.h"
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
 #include "keyspace/feature_level.h"
@@ -72,6 +74,9 @@ void PeerRouter::MembersChanged(const raft::Membership& changed) {
   // so use whichever is newer.
   const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
+  std::map<uint64_t, std::string> hosts;
+  for (const raft::Member& member : membership.members) hosts[member.id] = member.raft_host;
+  SetLogHosts(std::move(hosts));
   parts_.calls->SetMembers(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }

@@ -14,6 +14,7 @@
 
 #include "base/random.h"
 #include "config/file.h"
+#include "ctl/member.h"
 #include "ctl/output.h"
 #include "ctl/progress.h"
 #include "ctl/shards/resharding.h"
@@ -139,10 +140,12 @@ class CatchUpWatch {
     const std::vector<Value>& snapshots = status["snapshots"].items;
     const auto snapshot = std::ranges::find_if(
         snapshots, [&id](const Value& transfer) { return transfer["peer"].text == id; });
-    if (snapshot != snapshots.end()) return ObserveSnapshot(*snapshot);
-    if (member["state"].text == "replicate") return ObserveLag(id, member["lag_entries"].number());
+    const std::string node = "node " + MemberLabel(status, member["id"]);
+    if (snapshot != snapshots.end()) return ObserveSnapshot(node, *snapshot);
+    if (member["state"].text == "replicate")
+      return ObserveLag(node, member["lag_entries"].number());
     if (member["connected"].text == "yes" && status["checkpoint_running"].text == "yes")
-      ObserveCheckpoint(id, status["checkpoint_index"].number());
+      ObserveCheckpoint(node, status["checkpoint_index"].number());
   }
   // Returns the time since the last progress.
   int64_t IdleMs() const { return NowMs() - progressed_ms_; }
@@ -153,13 +156,13 @@ class CatchUpWatch {
 
   static int64_t NowMs() { return SystemClock().MonotonicNs() / kNsPerMs; }
 
-  void ObserveCheckpoint(const std::string& id, int64_t previous_index) {
+  void ObserveCheckpoint(const std::string& node, int64_t previous_index) {
     checkpoints_.insert(previous_index);
     if (checkpoints_.size() <= kAttemptsMax)
-      Progressed("the leader is writing a checkpoint for node " + id);
+      Progressed("the leader is writing a checkpoint for " + node);
   }
 
-  void ObserveSnapshot(const Value& snapshot) {
+  void ObserveSnapshot(const std::string& node, const Value& snapshot) {
     const auto changed = [&snapshot](const char* field, int64_t* last) {
       return std::exchange(*last, snapshot[field].number()) != snapshot[field].number();
     };
@@ -171,16 +174,15 @@ class CatchUpWatch {
     const bool received = changed("bytes_done", &bytes_done_);
     const bool worked = changed("progressed_unix_ms", &progressed_unix_ms_);
     if (snapshots_.size() > kAttemptsMax || (!received && !worked)) return;
-    const std::string node = "node " + snapshot["peer"].text;
     if (!received && bytes_done_ != 0) return Progressed(node + " is checking its snapshot");
     Progressed(node + " is receiving a snapshot", bytes_done_,
                std::max(bytes_done_, snapshot["bytes_estimated"].number()));
   }
 
-  void ObserveLag(const std::string& id, int64_t lag) {
+  void ObserveLag(const std::string& node, int64_t lag) {
     if (lag >= least_lag_) return;
     least_lag_ = lag;
-    Progressed(fmt::format("node {} lacks {} log entries", id, lag));
+    Progressed(fmt::format("{} lacks {} log entries", node, lag));
   }
 
   void Progressed(const std::string& text, int64_t done_bytes = 0, int64_t total_bytes = 0) {
@@ -220,7 +222,7 @@ Result<Value> AwaitReplacement(ClusterClient* cluster, const std::string& id, in
           StatusCode::kBusy,
           fmt::format("the old disk of node {} is fenced, and the new one does not "
                       "vote yet; an uninitialized node at its address replaces it automatically",
-                      id)};
+                      MemberLabel(status, (*member)["id"]))};
     }
     replaced = *member;
     return {};
@@ -406,8 +408,8 @@ Preview PreviewJoin(const Value& status, const std::vector<std::string>& args) {
            FindListed(status, "address", address) != nullptr;
   };
   if (status["state"].text != "serving" || std::ranges::none_of(args, is_other_member)) return {};
-  return {.done = "node " + status["node_id"].text + " is a member of " + NameShard(status) +
-                  " already"};
+  return {.done = "node " + MemberLabel(status, status["node_id"]) + " is a member of " +
+                  NameShard(status) + " already"};
 }
 
 Preview PreviewPromote(const Value& status, const std::vector<std::string>& args) {

@@ -907,12 +907,14 @@ class Recovery {
           fmt::format("the data of {}, up to entry {}{}", NameNode(donor.self), donor.last_index,
                       DescribeAppliedTime(nodes_, part.plan.initial_members.front().address)),
           damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
-      const std::string ids = fmt::to_string(fmt::join(part.plan.lost_with, " and node "));
+      std::vector<std::string> ahead(part.plan.lost_with.size());
+      std::ranges::transform(part.plan.lost_with, ahead.begin(),
+                             [&donor](raft::NodeId id) { return donor.membership.NameOf(id); });
       if (donor.distrusted)
         AddLine("note", "this data has diverged; it is the only copy until RAFT.DIVERGENCE ACCEPT");
       if (damaged) AddLine("loses", "all later writes, because its log is damaged");
-      if (!damaged && !ids.empty())
-        AddLine("loses", "writes that only node " + ids + " have stored");
+      if (!damaged && !ahead.empty())
+        AddLine("loses", fmt::format("writes that only {} have stored", fmt::join(ahead, " and ")));
       // ShowLine keeps these lines out of the plan's hash, so that --plan still matches after an
       // interrupted run.
       if (const std::string newer = DescribeNewerArchive(nodes_, part.plan, timeout_ms());

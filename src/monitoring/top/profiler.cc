@@ -132,8 +132,8 @@ TopReport Profiler::DescribeNode() {
 
 std::string Profiler::NameOf(raft::NodeId node) const {
   const shards::ShardId shard = shard_ ? shard_->store->state()->id : shards::kNoShard;
-  return (shard != shards::kNoShard ? shards::ShardName(shard) + " " : "") + "node " +
-         std::to_string(node);
+  return (shard != shards::kNoShard ? shards::ShardName(shard) + " " : "") +
+         local_.node().membership().NameOf(node);
 }
 
 void Profiler::AddMembers(TopReport* report) {

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/address.h"
 #include "raft/core/quorum.h"
 
 namespace kiwi::raft {
@@ -151,6 +152,16 @@ Result<Membership> WithChange(const Membership& current, const ConfChange& chang
 const Member* Membership::Find(NodeId id) const {
   const auto it = Position(members, id);
   return it != members.end() && it->id == id ? &*it : nullptr;
+}
+
+std::string Membership::NamesOf(const std::vector<NodeId>& ids) const {
+  std::string labels;
+  for (const NodeId id : ids) {
+    const Member* const member = Find(id);
+    if (!labels.empty()) labels += ", ";
+    labels += NodeLabel(id, member != nullptr ? member->raft_host : "");
+  }
+  return (ids.size() == 1 ? "node " : "nodes ") + labels;
 }
 
 void Membership::Put(const Member& member) {

@@ -102,6 +102,9 @@ struct Membership {
   std::vector<Member> members;  // member records of the nodes in the lists above, where known
 
   const Member* Find(NodeId id) const;
+  // Return names for messages, such as "node 2 (kiwi-1)" and "nodes 2 (kiwi-1), 3 (kiwi-2)".
+  std::string NameOf(NodeId id) const { return NamesOf({id}); }
+  std::string NamesOf(const std::vector<NodeId>& ids) const;
   void Put(const Member& member);
   // True if the node is a voter or learner, in either half of a joint configuration.
   bool HasRole(NodeId id) const;

@@ -120,7 +120,7 @@ void Handover::StepDown(int64_t timeout_ms) {
     driver_->Update(keep_or_replace_target);
     return target == kNoNode;
   });
-  if (!ended) KIWI_LOG(kWarn, "no other node took over the leadership in time target={}", target);
+  if (!ended) KIWI_LOG(kWarn, "no other node took over the leadership in time peer={}", target);
 }
 
 void Handover::NoteGivingWay() {
@@ -189,7 +189,7 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
   }
 
   if (!watch_.attempt_ns) {
-    KIWI_LOG(kWarn, "handing over the leadership because of this node's disk disk={} to={}",
+    KIWI_LOG(kWarn, "handing over the leadership because of this node's disk disk={} peer={}",
              failed           ? "failed"
              : short_of_space ? "full"
              : slow           ? "slow"

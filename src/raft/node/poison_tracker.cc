@@ -103,7 +103,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
       if (ahead) verdict.ahead.push_back(id);
       const std::string_view gap = FindGap(report, own, hold);
       if (!gap.empty() && (verdict.obstacle.empty() || ahead))
-        verdict.obstacle = "node " + std::to_string(id) + " " + std::string(gap);
+        verdict.obstacle = membership.NameOf(id) + " " + std::string(gap);
     }
   }
   if (own.stuck.index == 0)

@@ -387,7 +387,7 @@ void Proposer::OnForward(NodeId from, std::string message) {
   const Result<std::vector<RemoteProposal*>> decoded =
       RemoteProposal::Decode(from, shared, answer, check);
   if (!decoded.ok()) {
-    KIWI_LOG(kWarn, "refused forwarded writes that cannot be decoded from={} error=\"{}\"", from,
+    KIWI_LOG(kWarn, "refused forwarded writes that cannot be decoded peer={} error=\"{}\"", from,
              decoded.status().ToString());
     return answer(from, RemoteProposal::RefusalOf(*shared));
   }
@@ -405,7 +405,7 @@ void Proposer::OnForward(NodeId from, std::string message) {
     } else if (verdict == ProposalTracker::Verdict::kNotLeader) {
       proposal->Failed(ProposalError::kNotLeader);
     } else if (!proposal->validity().ok()) {
-      KIWI_LOG(kWarn, "refused an invalid forwarded write from={} error=\"{}\"", from,
+      KIWI_LOG(kWarn, "refused an invalid forwarded write peer={} error=\"{}\"", from,
                proposal->validity().message());
       proposal->Failed(ProposalError::kRefused);
     } else {

@@ -298,7 +298,7 @@ bool RaftDriver::Tick() {
 PendingActions RaftDriver::Step(Message message) {
   const NodeId from = message.from;
   if (message.type == MessageType::kSnapshot) {
-    KIWI_LOG(kWarn, "ignored a snapshot message that came outside a snapshot transfer from={}",
+    KIWI_LOG(kWarn, "ignored a snapshot message that came outside a snapshot transfer peer={}",
              from);
     return {};
   }
@@ -320,7 +320,7 @@ PendingActions RaftDriver::Step(Message message) {
   if (status.code() == StatusCode::kCorruption) {
     NoteSecondLeader(status);
   } else if (!status.ok()) {
-    KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
+    KIWI_LOG(kWarn, "ignored an invalid Raft message peer={} error=\"{}\"", from,
              status.ToString());
   }
   return ProcessReady();

@@ -855,7 +855,10 @@ namespace {
 
 Status Deny(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-std::string Named(NodeId id) { return "node " + std::to_string(id); }
+std::string Named(const PeerIdentity& peer) { return "node " + NodeLabel(peer.id, peer.host); }
+std::string Named(const TransportOptions& own) {
+  return "node " + NodeLabel(own.self, own.announced_host);
+}
 
 }  // namespace
 
@@ -879,10 +882,10 @@ Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
   if (own.cluster_id == 0) return Deny("this node belongs to no cluster yet");
   if (peer.cluster_id != own.cluster_id) return Deny("this node belongs to another cluster");
   if (peer.generation != own.generation) {
-    return Deny(Named(options_.self) + " is of generation " + std::to_string(own.generation) +
-                ", but " + Named(peer.id) + " is of generation " + std::to_string(peer.generation));
+    return Deny(Named(options_) + " is of generation " + std::to_string(own.generation) + ", but " +
+                Named(peer) + " is of generation " + std::to_string(peer.generation));
   }
-  if (peer.id == options_.self) return Deny(Named(peer.id) + " is this node itself");
+  if (peer.id == options_.self) return Deny(Named(peer) + " is this node itself");
   if (link.wanted() == kNoNode) return Deny("a member must say which node it wants to reach");
   return CheckMember(link, peer);
 }
@@ -894,7 +897,7 @@ Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
     const PeerIdentity& running = link->identity();
     if (!link->established() || running.id != peer.id || running.disk_id != peer.disk_id) continue;
     if (running.host == peer.host && running.port == peer.port) continue;
-    return Deny(Named(peer.id) + " is still running at " + running.host + ":" +
+    return Deny("node " + std::to_string(peer.id) + " is still running at " + running.host + ":" +
                 std::to_string(running.port) + ", so the node at " + peer.host + ":" +
                 std::to_string(peer.port) + " has a copy of its data directory");
   }
@@ -908,17 +911,17 @@ Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   // different histories of the cluster. Neither node can tell which history is current, so refuse
   // the peer without telling it that it was removed.
   if (peer.knows != 0 && peer.knows != options_.disk_id) {
-    return Deny(Named(peer.id) + " expects another log of node " + std::to_string(options_.self));
+    return Deny(Named(peer) + " expects another log of " + Named(options_));
   }
   const std::shared_ptr<Peer> known = FindPeer(peer.id);
   if (known == nullptr && peer.id <= last_id_.load(std::memory_order_acquire)) {
     link.SetRefusal(Refusal::kNoMember);
-    return Deny(Named(peer.id) + " was removed from this cluster");
+    return Deny(Named(peer) + " was removed from this cluster");
   }
-  if (known == nullptr) return Deny(Named(peer.id) + " is not a member known to this node");
+  if (known == nullptr) return Deny(Named(peer) + " is not a member known to this node");
   if (!known->Accepts(peer.disk_id)) {
     link.SetRefusal(Refusal::kNoMember);
-    return Deny("the cluster expects another log of " + Named(peer.id));
+    return Deny("the cluster expects another log of " + Named(peer));
   }
   return {};
 }

@@ -824,3 +824,16 @@ def test_systemd_waits_for_the_replay_of_a_member_without_a_quorum(start_cluster
     assert await_ready(systemd) == {"EXTEND_TIMEOUT_USEC"}
     assert "loading" not in conditions(node)
     ended(node, "loading")
+
+
+def test_messages_name_the_host_of_a_node():
+    cluster = Cluster()
+    for node in cluster.servers:
+        node.args["raft.initial-members"] = node.args["raft.initial-members"].replace("127.0.0.1", "localhost")
+    with cluster:
+        cluster.nodes[3].kill()
+        down = "node 3 (localhost) is down"
+        wait_until("the condition names the host", lambda: down in cluster.nodes[1].conditions().get("member-down", ""))
+        assert " leader_host=localhost" in cluster.nodes[1].log.read_text()
+        wait_until("kiwi-ctl names the hosts", lambda: "member-down on nodes 1 (localhost), 2 (localhost) " in ctl(
+            "status", node=cluster.nodes[1]).stdout, pause=0.5)

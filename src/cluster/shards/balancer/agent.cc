@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/address.h"
 #include "base/log.h"
 #include "base/metrics/histogram.h"
 #include "cluster/shards/core/check_in.h"
@@ -112,11 +113,16 @@ const membership::MemberReport* FindMember(const membership::ClusterReport& clus
   return member == cluster.members.end() ? nullptr : &*member;
 }
 
+std::string NameReported(const membership::ClusterReport& cluster, uint64_t id) {
+  const membership::MemberReport* const member = FindMember(cluster, id);
+  return "node " + NodeLabel(id, member != nullptr ? member->raft.host : "");
+}
+
 Status CheckCaughtUp(const membership::ClusterReport& cluster, uint64_t id) {
   const membership::MemberReport* const member = FindMember(cluster, id);
   if (member != nullptr && (id == cluster.node_id || VitalsOfFollower(*member).caught_up))
     return {};
-  return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
+  return {StatusCode::kBusy, NameReported(cluster, id) + " has not caught up"};
 }
 
 // Checks that action.node may be removed: either it is a learner, or action.successor is a
@@ -128,7 +134,7 @@ Status CheckRemoval(const membership::ClusterReport& cluster, const Action& acti
   if (action.successor != action.node && FindMember(cluster, action.successor)->role != "learner") {
     return {};
   }
-  return {StatusCode::kBusy, "node " + std::to_string(action.successor) + " does not vote yet"};
+  return {StatusCode::kBusy, NameReported(cluster, action.successor) + " does not vote yet"};
 }
 
 }  // namespace

@@ -15,6 +15,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/address.h"
 #include "base/check.h"
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/plan/health.h"
@@ -460,7 +461,8 @@ constexpr double kUnevenTolerance = 0.2;
 constexpr int64_t kJoinMs = 60'000;
 
 std::string NameOf(const ShardSurvey& shard, const NodeSurvey& node) {
-  return fmt::format("node {} of shard {}", node.info->id, shard.info->id);
+  return fmt::format("node {} of shard {}", NodeLabel(node.info->id, node.info->address.host),
+                     shard.info->id);
 }
 
 Action ActionOn(const ShardSurvey& shard, Action action) {
@@ -652,7 +654,8 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
   }
   if (&old != shard.Leader()) {
     return step(ActionKind::kRemove, old, fresh, "remove",
-                fmt::format("node {} has replaced it", fresh.info->id));
+                fmt::format("node {} has replaced it",
+                            NodeLabel(fresh.info->id, fresh.info->address.host)));
   }
   if (Migrating(shard) || !CooledDown(shard, &ShardHistory::transfers)) return std::nullopt;
   return step(ActionKind::kTransferLeader, fresh, fresh, "transfer the leadership to",
@@ -750,8 +753,9 @@ Planner::Next Planner::RelieveIllLeader() {
     }
     if (best == nullptr) continue;
     return Transfer(shard, *best,
-                    fmt::format("node {} scores {}: {}", leader->info->id, leader->health.score,
-                                leader->health.reason));
+                    fmt::format("node {} scores {}: {}",
+                                NodeLabel(leader->info->id, leader->info->address.host),
+                                leader->health.score, leader->health.reason));
   }
   return std::nullopt;
 }

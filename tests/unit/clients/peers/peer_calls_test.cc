@@ -61,7 +61,7 @@ TEST_F(PeerCallsTest, RoundEndsWithTheLastReply) {
   Reply(3, Status(StatusCode::kBusy, "overloaded"));
   ASSERT_TRUE(round.ended.ready());
   EXPECT_EQ(round.outcome->replies.at(2).value, 5);
-  EXPECT_EQ(NameNodes(round.outcome->silent), "node 3");
+  EXPECT_EQ(round.outcome->NameSilent(), "node 3");
 }
 
 TEST_F(PeerCallsTest, ConclusiveReplyEndsTheRound) {
@@ -77,7 +77,7 @@ TEST_F(PeerCallsTest, SendsNothingToAPeerThatHasNotGreeted) {
   const Round<Number> round = AskAll();
   calls.OnPeerDown(2);
   ASSERT_TRUE(round.ended.ready());
-  EXPECT_EQ(NameNodes(round.outcome->silent), "nodes 2, 3");
+  EXPECT_EQ(round.outcome->NameSilent(), "nodes 2, 3");
   EXPECT_TRUE(asked[3].empty());
 }
 

@@ -165,5 +165,14 @@ TEST(ConfChangeTest, FeatureLevelIsMinimumAndNeverFalls) {
   EXPECT_EQ(conf.FeatureLevel(), kNext + 1);
 }
 
+TEST(MembershipNames, ShowHostsAndPodsButNoLoopbackAddress) {
+  Membership named;
+  named.Put({.id = 1, .raft_host = "db1.example.com"});
+  named.Put({.id = 2, .raft_host = "kiwi-1.kiwi-nodes.shop.svc.cluster.local"});
+  named.Put({.id = 3, .raft_host = "127.0.0.1"});
+  EXPECT_EQ(named.NameOf(2), "node 2 (kiwi-1)");
+  EXPECT_EQ(named.NamesOf({1, 3, 4}), "nodes 1 (db1.example.com), 3, 4");
+}
+
 }  // namespace
 }  // namespace kiwi::raft

@@ -60,7 +60,8 @@ TEST(Planner, KeepsVoterIfItsReplacementDies) {
   EXPECT_THAT(world.ActionNames(),
               ElementsAre("reserve-spare", "add-learner", "remove", "release-spare"));
   EXPECT_NE(world.snapshot().directory.shards[0].FindNode(3), nullptr);
-  EXPECT_THAT(world.obstacle(), HasSubstr("node 3 of shard 1 is dead, and no spare"));
+  EXPECT_THAT(world.obstacle(),
+              ::testing::ContainsRegex("node 3 .+ of shard 1 is dead, and no spare"));
 }
 
 TEST(Planner, KeepsSilentMemberThatItsLeaderHears) {
