@@ -37,4 +37,13 @@ struct ConnectResult {
 void ConnectTcp(Loop& loop, Resolver& resolver, const std::string& host, int port,
                 int64_t timeout_ms, std::function<void(ConnectResult)> done);
 
+inline constexpr int64_t kFallbackDelayMs = 100;
+
+// Works like ConnectTcp, but also tries `fallback` once `host` has failed, or has not connected
+// within kFallbackDelayMs. The first connection wins, and no address is tried twice. If both hosts
+// fail, `done` gets the failure of `host`.
+void ConnectTcpWithFallback(Loop& loop, Resolver& resolver, const std::string& host,
+                            const std::string& fallback, int port, int64_t timeout_ms,
+                            std::function<void(ConnectResult)> done);
+
 }  // namespace kiwi::net

@@ -87,7 +87,8 @@ void CallHub::Begin(OpenCall call) {
   Channel& channel = **found;
   if (channel.calls.size() >= kOpenCallsMax ||
       channel.waiting_bytes[bulk] + UnsentIn(channel.link.get(), bulk) >= kCallLaneBytes) {
-    return call.done({Status(StatusCode::kBusy, "too much is queued for " + channel.address)});
+    return call.done(
+        {Status(StatusCode::kBusy, "too much is queued for " + channel.address.ToString())});
   }
   channel.used_ms = MonotonicMs();
   channel.waiting_bytes[bulk] += bytes;
@@ -101,7 +102,7 @@ Result<CallHub::ChannelPtr> CallHub::ChannelTo(const std::string& host, int port
       !callees_.empty() && host == options_.announced_host && port == options_.announced_port;
   if (!mailbox_->open()) return NodeStops();
   if (!local && Isolated()) return CutByFault();
-  const std::string address = host + ":" + std::to_string(port);
+  const Address address{host, port};
   if (const auto known = dialed_.find(address); known != dialed_.end()) return known->second;
   if (dialed_.size() >= options_.call_links_max && !CloseIdlest(/*dialed=*/true)) {
     return Status(StatusCode::kBusy,
@@ -170,7 +171,7 @@ void CallHub::GiveUp(Channel& channel, uint64_t id, const Status& reason) {
 
 void CallHub::Fail(Channel& channel, const Status& reason) {
   dialed_.erase(channel.address);
-  const Status error = reason.WithContext("node " + channel.address);
+  const Status error = reason.WithContext("node " + channel.address.ToString());
   while (!channel.calls.empty()) GiveUp(channel, channel.calls.begin()->first, error);
 }
 
@@ -217,6 +218,18 @@ void CallHub::SendReply(Channel& channel, bool bulk, uint64_t id, CallReply repl
 }
 
 // --- connections ---
+
+// A call names no node id, and a node may have several names. But a hint shows that the callee
+// announces the called address. Version 0.11 announces none on a call connection.
+Status CallHub::OnIntroduced(Link& link, const PeerIdentity& peer) {
+  AddressHints& hints = security_.hints();
+  hints.AddRelayed(peer);
+  const Address& called = linked_.at(&link)->address;
+  const Address answered{peer.host, peer.port};
+  if (peer.host.empty() || answered == called || hints.Find(called) == nullptr) return {};
+  hints.NoteWrongNode(called, link.address());
+  return {StatusCode::kNetwork, answered.ToString() + " answers at " + link.address()};
+}
 
 void CallHub::OnEstablished(Link& link) {
   // The send queue has no limits, so that it never accepts a header and then refuses the matching
@@ -271,6 +284,8 @@ void CallHub::OnLinkDown(Link& link, LinkError error, const Status& reason) {
     --accepted_count_;
     return;
   }
+  if (!link.was_established())
+    security_.hints().NoteFailure(linked_.at(&link)->address, link.address());
   // No option mends another protocol version, so it keeps its own code.
   if (error == LinkError::kHandshake && reason.code() == StatusCode::kSerialization)
     return Fail(*linked_.at(&link), reason);
@@ -309,8 +324,9 @@ void CallHub::Tick(int64_t now_ms) {
     for (auto next = channel->calls.begin(); next != channel->calls.end();) {
       const auto& [id, call] = *next++;
       if (now_ms <= call.deadline_ms) continue;
-      GiveUp(*channel, id,
-             Status(StatusCode::kNetwork, "node " + address + " did not answer in time"));
+      GiveUp(
+          *channel, id,
+          Status(StatusCode::kNetwork, "node " + address.ToString() + " did not answer in time"));
     }
   }
   // There may be a thousand call links, so check and ping them less often than the links between

@@ -15,6 +15,7 @@
 #include <unordered_set>
 #include <vector>
 
+#include "base/address.h"
 #include "base/fault/link_faults.h"
 #include "base/mutex.h"
 #include "base/status.h"
@@ -41,6 +42,10 @@ class CallHub final : public Calls, private LinkOwner {
   void SetCallee(CallService service, Callee* callee) override { callees_[service] = callee; }
   void Call(CallRequest request, Done done) override;
 
+  // Returns the identity that this node sends on a call connection.
+  PeerIdentity identity() const {
+    return {.id = kNonMember, .host = options_.announced_host, .port = options_.announced_port};
+  }
   // Takes over an accepted link whose handshake has just ended.
   void Adopt(std::unique_ptr<Link> link);
   void Pump();
@@ -84,7 +89,7 @@ class CallHub final : public Calls, private LinkOwner {
   // A connection and its open calls. It exists from the first attempt to connect. Calls to this
   // node itself use a channel without a link.
   struct Channel {
-    std::string address;  // empty if the other node opened the connection
+    Address address;  // empty if the other node opened the connection
     bool local = false;
     std::unique_ptr<Link> link;
     std::map<uint64_t, OpenCall> calls;  // by id, in call order
@@ -120,7 +125,8 @@ class CallHub final : public Calls, private LinkOwner {
   }
   bool Isolated() const { return Separated(kNonMember); }
 
-  PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kNonMember}; }
+  PeerIdentity Introduce(const Link& /*link*/) override { return identity(); }
+  Status OnIntroduced(Link& link, const PeerIdentity& peer) override;
   void OnEstablished(Link& link) override;
   void OnLinkMessage(Link& /*link*/, Message&& /*message*/) override {}
   void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;
@@ -134,7 +140,7 @@ class CallHub final : public Calls, private LinkOwner {
   const std::shared_ptr<Mailbox> mailbox_;
   std::map<CallService, Callee*> callees_;
 
-  std::map<std::string, ChannelPtr> dialed_;  // by address
+  std::map<Address, ChannelPtr> dialed_;
   std::unordered_map<const Link*, ChannelPtr> linked_;
   std::unordered_set<Link*> sending_;  // links with queued messages
   size_t accepted_count_ = 0;

@@ -13,6 +13,7 @@
 #include "base/clock.h"
 #include "base/coding.h"
 #include "base/fields.h"
+#include "net/socket.h"
 #include "raft/core/message.h"
 
 namespace kiwi::raft {
@@ -477,18 +478,30 @@ void LinkSecurity::Handshake(net::Handshaker::Request request, net::Handshaker::
 
 void LinkSecurity::Connect(const std::string& host, int port, int64_t timeout_ms,
                            std::function<void(net::ConnectResult)> done) {
-  auto secure = [this, host, done = std::move(done)](const net::ConnectResult& result) {
+  auto secure = [this, host, port, done = std::move(done)](const net::ConnectResult& result) {
+    // Only the first address reports its failure, and a hint's must not hide that of DNS for long.
+    if (const AddressHints::Entry* const tried = hints_.Find({host, port});
+        tried != nullptr && result.failure != net::ConnectFailure::kNone)
+      hints_.NoteFailure({host, port}, Address{tried->ip, port}.ToString());
     const std::shared_ptr<const tls::Setup> setup = store_.current();
     if (result.failure != net::ConnectFailure::kNone || !setup->policy.between_nodes) {
       return done(result);
     }
     Handshake({.fd = result.fd, .context = setup->context, .host = host},
-              [done](const Result<net::Socket>& socket) {
-                if (!socket.ok()) return done({-1, net::ConnectFailure::kTls, socket.status()});
-                done({socket->fd, net::ConnectFailure::kNone, {}, socket->tls});
+              [this, host, port, done,
+               endpoint = net::PeerEndpoint(result.fd).text](const Result<net::Socket>& socket) {
+                if (socket.ok())
+                  return done({socket->fd, net::ConnectFailure::kNone, {}, socket->tls});
+                hints_.NoteFailure({host, port}, endpoint);
+                done({-1, net::ConnectFailure::kTls, socket.status()});
               });
   };
-  net::ConnectTcp(*loop_, *resolver_, host, port, timeout_ms, std::move(secure));
+  const AddressHints::Entry* const hint = hints_.Find({host, port});
+  if (hint == nullptr)
+    return net::ConnectTcp(*loop_, *resolver_, host, port, timeout_ms, std::move(secure));
+  net::ConnectTcpWithFallback(*loop_, *resolver_, hint->preferred ? hint->ip : host,
+                              hint->preferred ? host : hint->ip, port, timeout_ms,
+                              std::move(secure));
 }
 
 void LinkSecurity::Accept(int fd, std::function<void(Result<net::Socket>)> done) {

@@ -18,6 +18,7 @@
 #include "net/handshaker.h"
 #include "net/tls/store.h"
 #include "raft/core/message.h"
+#include "raft/transport/address_hints.h"
 #include "raft/transport/frame.h"
 #include "raft/transport/handshake.h"
 #include "raft/transport/send_queue.h"
@@ -201,8 +202,8 @@ class LinkSecurity {
   // The arguments must outlive the object.
   LinkSecurity(const TransportOptions& options, net::Loop* loop, net::Resolver* resolver);
 
-  // Works like net::ConnectTcp. With TLS, succeeds only if the peer's certificate is valid for
-  // `host`.
+  // Works like net::ConnectTcp, and also tries the address in hints(). With TLS, succeeds only if
+  // the peer's certificate is valid for `host`.
   void Connect(const std::string& host, int port, int64_t timeout_ms,
                std::function<void(net::ConnectResult)> done);
   // Takes ownership of an accepted descriptor. With TLS, succeeds only if the peer's certificate
@@ -212,6 +213,7 @@ class LinkSecurity {
   bool has_room() const { return handshaker_.has_room(); }
   // Returns false if the current TLS settings forbid such a connection.
   bool Permits(bool dialed, bool encrypted) const;
+  AddressHints& hints() { return hints_; }
   // Fails all handshakes. Call it before the loop stops.
   void Stop() { handshaker_.Stop(); }
 
@@ -225,6 +227,7 @@ class LinkSecurity {
   const tls::Store& store_;
   net::Loop* const loop_;
   net::Resolver* const resolver_;
+  AddressHints hints_;
   net::Handshaker handshaker_;
 };
 

@@ -15,6 +15,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/address.h"
+#include "base/fields.h"
 #include "base/log.h"
 #include "base/mutex.h"
 #include "base/random.h"
@@ -34,6 +36,8 @@ struct Dial {
   StreamKind stream = StreamKind::kMessages;
   std::weak_ptr<LinkSet::Record> record;  // Expires once the connection is gone.
   bool connecting = false;
+  int64_t began_ms = 0;                     // Identifies the latest attempt.
+  std::string hint;                         // The peer's AddressHint::ip at that time.
   bool elsewhere = false;                   // using PeerAddress::other_host
   int64_t next_ms = 0;                      // earliest time of the next attempt
   std::optional<runtime::Backoff> backoff;  // empty until the first attempt
@@ -102,6 +106,8 @@ class Transport::Impl final : private TransportState, public LinkSet {
 
   // --- the loop's thread: admission of peers ---
   PeerIdentity Introduce(const Link& link) override;
+  // Adds as many hints for connected members as fit into the handshake.
+  PeerIdentity WithHints(PeerIdentity own) const;
   Status OnIntroduced(Link& link, const PeerIdentity& peer) override;
   Status CheckNotCopy(const PeerIdentity& peer) const;
   Status CheckMember(Link& link, const PeerIdentity& peer);
@@ -114,7 +120,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   // Returns null if the peer has left the table.
   Dial* FindDial(const std::shared_ptr<Peer>& peer, StreamKind stream);
   void MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, int64_t now_ms);
-  void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
+  void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream, int64_t began_ms,
                    const net::ConnectResult& result);
   void DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, LinkError error,
                   const Status& reason);
@@ -558,7 +564,14 @@ Dial* Transport::Impl::FindDial(const std::shared_ptr<Peer>& peer, StreamKind st
 }
 
 void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, int64_t now_ms) {
-  if (!dial.record.expired() || dial.connecting || now_ms < dial.next_ms) return;
+  if (!dial.record.expired()) return;
+  const PeerAddress& address = peer->address;
+  // A new hint ends the backoff, and replaces an attempt that hangs at the old address.
+  const AddressHints::Entry* const hint = security_.hints().Find({address.host, address.port});
+  const bool moved =
+      hint != nullptr && hint->ip != dial.hint && now_ms - dial.began_ms > net::kFallbackDelayMs;
+  if (!moved && (dial.connecting || now_ms < dial.next_ms)) return;
+  dial.hint = hint != nullptr ? hint->ip : std::string();
   if (group().cluster_id == 0 || shared_.stopping.load()) return;
   if (faults_.Separated(options_.self, peer->address.id)) {
     peer->Count(LinkError::kTimeout);
@@ -566,20 +579,20 @@ void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, i
                       Status(StatusCode::kNetwork, "cut by an injected fault"));
   }
   dial.connecting = true;
+  dial.began_ms = now_ms;
   UpdateBreaker(peer);
-  const PeerAddress& address = peer->address;
   dial.elsewhere = address.other_port != 0 && dial.failures % 2 != 0;
   security_.Connect(dial.elsewhere ? address.other_host : address.host,
                     dial.elsewhere ? address.other_port : address.port, options_.connect_timeout_ms,
-                    [this, peer, stream = dial.stream](const net::ConnectResult& result) {
-                      OnConnected(peer, stream, result);
+                    [this, peer, now_ms, stream = dial.stream](const net::ConnectResult& result) {
+                      OnConnected(peer, stream, now_ms, result);
                     });
 }
 
 void Transport::Impl::OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
-                                  const net::ConnectResult& result) {
+                                  int64_t began_ms, const net::ConnectResult& result) {
   Dial* const dial = FindDial(peer, stream);
-  if (dial == nullptr || shared_.stopping.load()) {
+  if (dial == nullptr || dial->began_ms != began_ms || shared_.stopping.load()) {
     if (result.failure == net::ConnectFailure::kNone) ::close(result.fd);
     return;
   }
@@ -622,7 +635,11 @@ void Transport::Impl::BackOff(Dial& dial) {
 
 void Transport::Impl::RedialNow(const std::shared_ptr<Peer>& peer) {
   if (const auto found = dials_.find(peer); found != dials_.end()) {
-    for (Dial& dial : found->second) dial.next_ms = 0;
+    for (Dial& dial : found->second) {
+      dial.next_ms = 0;
+      // The attempt may have tried the hint while the peer restarted, so treat the hint as new.
+      if (dial.connecting) dial.hint.clear();
+    }
   }
 }
 
@@ -729,6 +746,9 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
 
 void Transport::Impl::OnEstablished(Link& link) {
   const std::shared_ptr<Record> record = RecordOf(link);
+  security_.hints().AddRelayed(link.identity());
+  const std::optional<AddressHint> source = AddressHints::HintFor(link.identity(), link.address());
+  if (source && !link.dialed()) security_.hints().AddObserved(*source);
   if (link.stream() == StreamKind::kCalls) {
     calls_.Adopt(std::move(record->link));
     return OnLinkGone(link);
@@ -800,6 +820,7 @@ void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& 
   Dial* const dial = FindDial(record.peer, link.stream());
   if (link.told() == Refusal::kNoMember) handler_->OnToldRemoved(peer.address.id);
   if (link.queue() == nullptr) {
+    security_.hints().NoteFailure({peer.address.host, peer.address.port}, link.address());
     if (dial != nullptr) DialFailed(record.peer, *dial, error, reason);
     return;
   }
@@ -863,17 +884,29 @@ std::string Named(const TransportOptions& own) {
 }  // namespace
 
 PeerIdentity Transport::Impl::Introduce(const Link& link) {
-  if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kNonMember};
+  if (link.stream() == StreamKind::kCalls) return WithHints(calls_.identity());
   const Group own = group();
   const std::shared_ptr<Peer> peer = FindPeer(link.peer());
-  return {.cluster_id = own.cluster_id,
-          .generation = own.generation,
-          .id = options_.self,
-          .disk_id = options_.disk_id,
-          .knows = peer != nullptr ? peer->disk_id.load(std::memory_order_acquire) : 0,
-          .membership = membership_.load(std::memory_order_acquire),
-          .host = options_.announced_host,
-          .port = options_.announced_port};
+  return WithHints({.cluster_id = own.cluster_id,
+                    .generation = own.generation,
+                    .id = options_.self,
+                    .disk_id = options_.disk_id,
+                    .knows = peer != nullptr ? peer->disk_id.load(std::memory_order_acquire) : 0,
+                    .membership = membership_.load(std::memory_order_acquire),
+                    .host = options_.announced_host,
+                    .port = options_.announced_port});
+}
+
+PeerIdentity Transport::Impl::WithHints(PeerIdentity own) const {
+  for (const auto& [key, link] : accepted_) {
+    if (key.second != StreamKind::kMessages) continue;
+    const std::optional<AddressHint> hint =
+        AddressHints::HintFor(link->identity(), link->address());
+    if (!hint) continue;
+    own.hints.push_back(*hint);
+    if (Encode(own).size() > kHandshakeBytesMax - Handshake::kMacBytes) own.hints.pop_back();
+  }
+  return own;
 }
 
 Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {

@@ -59,6 +59,15 @@ struct PeerAddress {
   bool operator==(const PeerAddress&) const = default;
 };
 
+// The IP address from which a node has authenticated (address_hints.h).
+struct AddressHint {
+  uint64_t name = 0;  // Checksum64 of the node's "host:port", which is too long for a handshake.
+  std::string ip;
+
+  static auto Fields(auto& h) { return std::tie(h.name, h.ip); }
+  bool operator==(const AddressHint&) const = default;
+};
+
 // A node's description of itself, sent in the handshake once the other side has proven that it
 // knows the secret.
 struct PeerIdentity {
@@ -70,11 +79,12 @@ struct PeerIdentity {
   LogIndex membership = 0;  // index of the newest membership change that the sender has applied
   std::string host;         // the address at which other nodes reach the sender
   int port = 0;
+  std::vector<AddressHint> hints = {};  // The sender's connected members. Version 0.11 skips them.
 
   bool Valid() const { return id != kNoNode && host.size() <= 255 && port >= 0 && port <= 65535; }
   static auto Fields(auto& p) {
     return std::tie(p.cluster_id, p.generation, p.id, p.disk_id, p.knows, p.membership, p.host,
-                    p.port);
+                    p.port, p.hints);
   }
   bool operator==(const PeerIdentity&) const = default;
 };
