@@ -47,7 +47,8 @@ bool IsHousekeeping(const raft::Entry& entry) {
     if (reader.kind() != raft::RecordKind::kCommand) return false;
     const std::string_view name = reader.command().args.front();
     if (name != commands::kExpireCommand && name != acl::kFileUsersCommand &&
-        !name.starts_with(commands::kConfigCommand) && !name.starts_with("_check")) {
+        name != acl::kPasswordFileCommand && !name.starts_with(commands::kConfigCommand) &&
+        !name.starts_with("_check")) {
       return false;
     }
   }

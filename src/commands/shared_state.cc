@@ -481,6 +481,10 @@ constexpr CommandSpec kSharedStateCommands[] = {
     Spec(acl::kEditedUsersCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
           "Replaces all ACL users if their file has changed."}),
+    Spec(acl::kPasswordFileCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Replaces the default user's password if its file has changed."},
+         {.feature_level = keyspace::kLevelOfVersion12}),
     Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Changes settings that are equal on all nodes."},
@@ -588,7 +592,8 @@ bool HoldsOnlyConfiguration(const Records& records) {
       return users.find(" " + user + " ") != std::string::npos ||
              (user == acl::kDefaultUser && *record.second == acl::EncodeUser(acl::OpenUser()));
     }
-    return name == kConfiguredSettingsRecord || name == acl::kNamesInFile;
+    return name == kConfiguredSettingsRecord || name == acl::kNamesInFile ||
+           name == acl::kPasswordFileRecord;
   });
 }
 

@@ -8,6 +8,7 @@
 #include <future>
 #include <utility>
 
+#include "base/mutex.h"
 #include "base/process.h"
 #include "config/command_line.h"
 #include "config/file.h"
@@ -33,6 +34,17 @@ Result<std::string> ReadPasswordFile(const std::string& file) {
   const Result<config::Value> password = config::ParseSecret({}, text);
   if (!password.ok()) return password.status().WithContext(file);
   return password->text;
+}
+
+void FollowPasswordFile(const std::string& file, client::ConnectOptions* connect) {
+  connect->read_passwords = [file, mu = std::make_shared<Mutex>(),
+                             known = std::make_shared<std::vector<std::string>>(
+                                 1, connect->password)]() -> Result<std::vector<std::string>> {
+    MutexLock lock(*mu);
+    KIWI_ASSIGN_OR_RETURN(const std::string password, ReadPasswordFile(file));
+    if (password != known->front()) *known = {password, known->front()};
+    return *known;
+  };
 }
 
 tls::ContextOptions ContextOptionsOf(const TlsFlags& flags) {

@@ -21,6 +21,9 @@ namespace kiwi::ctl {
 // KIWI_CTL_PASSWORD, REDISCLI_AUTH. Fails if the file cannot be read or is empty.
 Result<std::string> FindPassword(const std::string& given, const std::string& file);
 Result<std::string> ReadPasswordFile(const std::string& file);  // Thread-safe.
+// Makes each login read `file` again, and fall back on the previous password, because the cluster
+// may adopt a changed file much later. `connect` must hold the file's present password.
+void FollowPasswordFile(const std::string& file, client::ConnectOptions* connect);
 
 // The values of --cacert, --cert, --key, --sni and --insecure.
 struct TlsFlags {

@@ -1025,8 +1025,7 @@ class CommandLine {
                 archiver_.cluster = connection_;
                 if (password_.empty() && !password_file_.empty() &&
                     config::CheckRereadable(password_file_).ok()) {
-                  archiver_.cluster.connect.read_password =
-                      std::bind_front(ReadPasswordFile, password_file_);
+                  FollowPasswordFile(password_file_, &archiver_.cluster.connect);
                 }
                 archiver_.keys = source_.keys;
                 VolunteerForOomKiller();

@@ -301,7 +301,7 @@ namespace {
 
 constexpr uint64_t kLogPieceBytes = 1 << 20;
 
-Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
+Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records, bool* sharded) {
   std::string_view in = entry.bytes();
   if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
   raft::Envelope envelope;
@@ -315,6 +315,8 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
       in.remove_prefix(reader.guard().length);
     } else if (reader.kind() == raft::RecordKind::kCommand) {
       commands::ApplyUserChange(reader.command().args, records);
+      if (sharded != nullptr && reader.command().args.front().starts_with("_shard-"))
+        *sharded = true;
     }
   }
   return reader.status();
@@ -322,13 +324,13 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records) {
 
 }  // namespace
 
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
-                        keyspace::Records& records) {
+Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next, keyspace::Records& records,
+                        bool* sharded) {
   for (const raft::LogIndex end = log.LastIndex() + 1; next < end;) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
                           log.Entries(next, end, kLogPieceBytes));
     for (const raft::Entry& entry : entries)
-      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, records));
+      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, records, sharded));
     next += entries.size();
   }
   return {};

@@ -126,7 +126,8 @@ class Engine {
 // Replays the ACL user changes in the log, starting at index `next`, onto `records`. This yields
 // the newest ACL users even if the node has not applied those entries, or cannot apply them. Reads
 // from disk, and returns any error from reading the log.
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
-                        keyspace::Records& records);
+// Sets `*sharded`, unless that is null, if an entry changes the state of a shard.
+Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next, keyspace::Records& records,
+                        bool* sharded = nullptr);
 
 }  // namespace kiwi::request

@@ -78,7 +78,8 @@ constexpr health::Kind kCertificateExpiring = {
     "replace the files, and the node loads them without a restart"};
 constexpr health::Kind kUsersNotInForce = {
     "users-not-in-force", Severity::kWarning, kNoEffect,
-    "apply the change with ACL LOAD, ACL SETUSER or CONFIG SET requirepass, or correct the file"};
+    "if requirepass-file has changed, restart the remaining voters; otherwise apply the change "
+    "with ACL LOAD, ACL SETUSER or CONFIG SET requirepass, or correct the file"};
 constexpr health::Kind kSettingsNotInForce = {
     "settings-not-in-force", Severity::kWarning, kNoEffect,
     "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "

@@ -200,7 +200,7 @@ Status Server::StartComponents() {
 // The components that act on the data still wait for the replay.
 Result<bool> Server::ReplayWhileServing() {
   parts_.membership.health.SetReplayingAlone(true);
-  if (!sharding_) parts_.cluster_config.PresumeConfiguredUsers();
+  parts_.cluster_config.PresumeConfiguredUsers();
   parts_.backups.saver.ReadSaveTime();
   KIWI_RETURN_IF_ERROR(ServeClients());
   while (!parts_.hooks.stop_requested()) {

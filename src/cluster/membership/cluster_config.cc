@@ -11,6 +11,7 @@
 #include "base/fields.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "request/engine.h"
 #include "request/internal_write.h"
@@ -75,15 +76,20 @@ struct NodeSettings {
   KeyspaceOptions at_start;
   KeyspaceOptions now;
   bool derives_growth_limit = false;
+  std::string password_file_hash;
 };
 
 // NodeSettings as sent to peers. The fields come from commands::EncodeSettings.
 struct SettingsAnnouncement {
   std::string at_start;
   std::string now;
-  bool derives_growth_limit = false;  // Version 0.11 skips it.
+  // Version 0.11 skips these fields.
+  bool derives_growth_limit = false;
+  std::string password_file_hash;
 
-  static auto Fields(auto& a) { return std::tie(a.at_start, a.now, a.derives_growth_limit); }
+  static auto Fields(auto& a) {
+    return std::tie(a.at_start, a.now, a.derives_growth_limit, a.password_file_hash);
+  }
 };
 
 std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
@@ -92,7 +98,8 @@ std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
   const auto at_start = commands::DecodeSettings(announcement->at_start);
   const auto now = commands::DecodeSettings(announcement->now);
   if (!at_start || !now) return std::nullopt;
-  return NodeSettings{*at_start, *now, announcement->derives_growth_limit};
+  return NodeSettings{*at_start, *now, announcement->derives_growth_limit,
+                      announcement->password_file_hash};
 }
 
 }  // namespace
@@ -106,6 +113,13 @@ struct ClusterConfig::SettingsView {
   bool decides = false;  // False on every shard but the first.
   // Has nullopt for a voter that is not connected.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
+  std::vector<std::string> password_write;  // Empty if this node's password file is recorded.
+
+  bool AllHavePasswordFile(const std::string& hash) const {
+    return std::ranges::all_of(voters, [&hash](const auto& voter) {
+      return voter.second && voter.second->password_file_hash == hash;
+    });
+  }
 
   // If all voters derive the limit from their containers, gives them that of the smallest one.
   void AgreeOnGrowthLimit() {
@@ -208,6 +222,8 @@ Status ClusterConfig::Prepare() {
       FirstUsersCommand()};
   if (auto known = configured_users_.MakeKnownFileCommand(); !known.empty())
     first.push_back(std::move(known));
+  if (level >= keyspace::kLevelOfVersion12)
+    first.push_back(acl::MakePasswordFileCommand({}, configured_users_.password_file_hash()));
   engine_.SetFirstCommands(first, level);
   return PresumeNewestUsers();
 }
@@ -225,12 +241,14 @@ Status ClusterConfig::PresumeNewestUsers() {
   const raft::LogReader& log = engine_.disk().log();
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  const Status read = request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest);
+  bool sharded = newest.Find(commands::kShardRecord) != nullptr;
+  const Status read =
+      request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest, &sharded);
   if (!read.ok())
     KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   commands::ApplyUserChange(FirstUsersCommand(), newest);
   users_.Presume(newest);
-  users_after_log_ = commands::EncodeUsers(newest);
+  if (!sharded) users_after_log_ = commands::EncodeUsers(newest);
   return {};
 }
 
@@ -238,8 +256,7 @@ void ClusterConfig::PresumeConfiguredUsers() {
   keyspace::Records users;
   if (!IsOnlyMember(engine_) || users_after_log_.empty() || !users.Load(users_after_log_).ok())
     return;
-  commands::ApplyUserChange(
-      acl::MakeUsersCommand(acl::kFileUsersCommand, configured_users_.table()), users);
+  for (const auto& write : PlanOwnUsers(users)) commands::ApplyUserChange(write, users);
   users_.Presume(users);
 }
 
@@ -259,13 +276,30 @@ void ClusterConfig::ApplyIfAlone() {
   ApplyUsers();
 }
 
+std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
+    const keyspace::Records& records) const {
+  acl::AclUserTable wanted = configured_users_.table();
+  const std::string& hash = configured_users_.password_file_hash();
+  const keyspace::Records::Text recorded = records.Find(acl::kPasswordFileRecord);
+  if (!hash.empty() && recorded != nullptr)
+    wanted[std::string(acl::kDefaultUser)] = acl::UserInRecords(records, acl::kDefaultUser)->rules;
+  std::vector<std::vector<std::string>> writes;
+  if (!acl::FileUsersInForce(records, wanted))
+    writes.push_back(acl::MakeUsersCommand(acl::kFileUsersCommand, wanted));
+  // A record proves the feature level, even before the log is replayed.
+  const bool tracks_file =
+      recorded != nullptr ||
+      (!hash.empty() && engine_.node().feature_level() >= keyspace::kLevelOfVersion12);
+  if (auto write = acl::MakePasswordFileCommand(records, hash); tracks_file && !write.empty())
+    writes.push_back(std::move(write));
+  return writes;
+}
+
 void ClusterConfig::ApplyUsers() {
-  const acl::AclUserTable& wanted = configured_users_.table();
-  const Status changed =
-      acl::FileUsersInForce(engine_.keyspace().records(), wanted)
-          ? Status()
-          : request::ExecuteInternalChange(engine_.node(),
-                                           acl::MakeUsersCommand(acl::kFileUsersCommand, wanted));
+  Status changed;
+  for (const auto& write : PlanOwnUsers(engine_.keyspace().records())) {
+    if (changed.ok()) changed = request::ExecuteInternalChange(engine_.node(), write);
+  }
   users_.NoteCaughtUp();
   if (!changed.ok()) {
     if (configured_users_.DetectLocalPassword()) configured_users_.HoldDefault();
@@ -282,7 +316,7 @@ void ClusterConfig::Maintain() {
   if (exchange_ != nullptr) {
     exchange_->Announce(Encode(SettingsAnnouncement{
         commands::EncodeSettings(started_with_), commands::EncodeSettings(ReadConfiguredSettings()),
-        !config_.IsExplicit(kGrowthLimitOption)}));
+        !config_.IsExplicit(kGrowthLimitOption), configured_users_.password_file_hash()}));
   }
   if (step_ == Step::kCompare && !users_compared_) CompareUsers();
   if (users_compared_) MaintainSettings();
@@ -353,15 +387,20 @@ KeyspaceOptions ClusterConfig::ReadConfiguredSettings() const {
 
 std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock may_block) const {
   SettingsView view;
+  const raft::Membership membership = engine_.node().membership();
   {
     const keyspace::StripeLock lock(engine_.keyspace(), keyspace::StripeSet::Of(0),
                                     keyspace::LockMode::kShared, may_block);
     if (!lock.held()) return std::nullopt;
     view.in_force = engine_.keyspace().options();
     view.agreed = commands::RecordedSettings(engine_.keyspace().records());
+    // ApplyUsers serves a node without peers.
+    if (membership.members.size() > 1 || engine_.keyspace().slots().sharded()) {
+      view.password_write = acl::MakePasswordFileCommand(engine_.keyspace().records(),
+                                                         configured_users_.password_file_hash());
+    }
   }
   view.configured = ReadConfiguredSettings();
-  const raft::Membership membership = engine_.node().membership();
   view.feature_level = engine_.node().feature_level();
   view.decides = membership.shard == 1;
   std::map<raft::NodeId, std::string> received;
@@ -369,7 +408,8 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
   for (const raft::NodeId id : membership.voters) {
     view.voters[id] =
         id == engine_.node().id()
-            ? NodeSettings{started_with_, view.configured, !config_.IsExplicit(kGrowthLimitOption)}
+            ? NodeSettings{started_with_, view.configured, !config_.IsExplicit(kGrowthLimitOption),
+                           configured_users_.password_file_hash()}
             : DecodeAnnouncement(received[id]);
   }
   if (view.agreed && !config_.IsExplicit(kGrowthLimitOption)) view.AgreeOnGrowthLimit();
@@ -379,6 +419,9 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
 std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
     const SettingsView& view) const {
   if (!view.decides || view.AwaitsFeatureLevel()) return std::nullopt;
+  if (!view.password_write.empty() && view.feature_level >= keyspace::kLevelOfVersion12 &&
+      view.AllHavePasswordFile(configured_users_.password_file_hash()))
+    return SettingsChange{.write = {}, .record = view.password_write};
   // Without a record, a value in force may stem from a CONFIG SET, so no configured value is new.
   if (!view.agreed)
     return SettingsChange{.write = {},
@@ -451,6 +494,9 @@ void ClusterConfig::MaintainSettings() {
 
 void ClusterConfig::ProposeChange(SettingsChange change) {
   step_ = Step::kWait;
+  // Without a previous hash, the command only records the file.
+  if (change.record.front() == acl::kPasswordFileCommand && change.record.size() > 2)
+    KIWI_LOG(kInfo, "requirepass-file has changed on all voters, applying the change");
   const auto propose = [this](const std::vector<std::string>& args,
                               request::InternalWrite::Done done) {
     request::InternalWrite::Propose(engine_.node(), scheduler::Priority::kHigh, 0, args,

@@ -10,9 +10,11 @@
 // - A derived default never replaces the value of a CONFIG SET. The default of apply-growth-limit
 //   is that of the voter with the smallest container.
 // - While one configured setting needs a higher feature level, all new values wait for that level.
-// - Only commands change the users. If members applied the users in their files, starting one with
-//   an old file would revive revoked users. A node without peers does apply its users at every
-//   start. In a sharded cluster, even a shard's only node counts as having peers.
+// - The password in requirepass-file follows the rule for settings, and replaces only the default
+//   user's passwords. A cluster keeps its password when the file is removed (docs/decisions/127).
+// - Otherwise, only commands change the users. If members applied the users in their files,
+//   starting one with an old file would revive revoked users. A node without peers does apply its
+//   users at every start. In a sharded cluster, even a shard's only node counts as having peers.
 //
 // If a cluster starts empty with several nodes, the first leader puts the settings and users into
 // its first entry, so that no request runs under the defaults. Any other new cluster has settings
@@ -59,7 +61,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   // starts.
   Status Prepare();
   // Lets clients authenticate against the ACL users that ApplyIfAlone will leave. Call this before
-  // serving clients during the replay, unless the node may be part of a shard.
+  // serving clients during the replay.
   void PresumeConfiguredUsers();
   // Applies the configuration if this node has no peers. Call this after the node has started, but
   // before it serves clients. May block.
@@ -94,6 +96,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   // newest ones in the log or, if there are none, the configured ones. A node under repair keeps
   // its previous users.
   Status PresumeNewestUsers();
+  // Returns the writes that give a node without peers its configured users.
+  std::vector<std::vector<std::string>> PlanOwnUsers(const keyspace::Records& records) const;
   void ApplyUsers();
   void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe
@@ -119,7 +123,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   config::Config& config_;
   acl::AclUsers& users_;
   acl::ConfiguredUsers& configured_users_;
-  std::string users_after_log_;  // From Prepare, in the form of commands::EncodeUsers.
+  // From Prepare, in the form of commands::EncodeUsers. Empty on a shard.
+  std::string users_after_log_;
   const keyspace::KeyspaceOptions started_with_;
   std::atomic<Step> step_{Step::kAsk};
   bool users_compared_ = false;  // Also implies that the node has caught up once.

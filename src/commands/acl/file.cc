@@ -83,6 +83,14 @@ AclUserRules DefaultUserOf(const UserOptions& options) {
   return user;
 }
 
+std::string PasswordFileHash(const config::Config& config, const AclUserTable& users) {
+  const UserOptions options = config.Read(UserRows);
+  const auto user = users.find(kDefaultUser);
+  const bool used = !config.GetText("network.requirepass-file").empty() && user != users.end() &&
+                    user->second == DefaultUserOf(options);
+  return used ? HashPassword(options.password) : std::string();
+}
+
 // Reads and parses the aclfile. On failure, returns kInvalidArgument with Redis's message.
 Result<AclUserTable> ReadAclFile(const UserOptions& options) {
   std::ifstream file(options.file, std::ios::binary);
@@ -234,6 +242,7 @@ ConfiguredUsers::ConfiguredUsers(AclUsers* users, const config::Config* config, 
     : users_(*users),
       config_(*config),
       table_(std::move(table)),
+      password_file_hash_(PasswordFileHash(*config, table_)),
       password_(config->Read(UserRows).password) {}
 
 void ConfiguredUsers::SetOptions(const UserOptions& options) {

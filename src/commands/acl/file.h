@@ -65,6 +65,9 @@ class ConfiguredUsers {
 
   // Returns the users that the configuration defined at startup.
   const AclUserTable& table() const { return table_; }
+  // Returns the hash of the password that requirepass-file held at startup. It is empty without
+  // that file, and if the aclfile or a `user` line defines another default user.
+  const std::string& password_file_hash() const { return password_file_hash_; }
   void SetOptions(const UserOptions& options);
 
   // If the configuration defines a default user, makes logins use that definition for as long as
@@ -114,6 +117,7 @@ class ConfiguredUsers {
   AclUsers& users_;
   const config::Config& config_;
   const AclUserTable table_;
+  const std::string password_file_hash_;
   std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
   Mutex mu_;
   std::string password_ KIWI_GUARDED_BY(mu_);

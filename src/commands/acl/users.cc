@@ -325,6 +325,10 @@ void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
     return reply.Error("ERR The rules of one user may take at most 16 MB");
   }
   records.Set(UserRecord(args[1]), std::move(record));
+  // A recovery that sets a password begins with this rule. The record of an old backup must not
+  // make the nodes' files look changed, or they would replace that password.
+  if (args[1] == kDefaultUser && args.size() > 3 && args[3] == "reset")
+    records.Remove(kPasswordFileRecord);
   reply.Ok();
 }
 
@@ -397,6 +401,19 @@ void EditedUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   ReplaceUsers(records, args.subspan(1), reply);
 }
 
+void PasswordFile(keyspace::Records& records, Args args, ReplyWriter& reply) {
+  AclUserRules rules = UserInRecords(records, kDefaultUser)->rules;
+  rules.passwords.clear();
+  const std::string hash(args[1]);
+  if (args.size() > 3 || (!hash.empty() && ApplyAclRule("#" + hash, {}, &rules) != AclError::kNone))
+    return reply.Error(commands::kSyntaxError);
+  const keyspace::Records::Text recorded = records.Find(kPasswordFileRecord);
+  const bool replaces = recorded != nullptr && args.size() == 3 && *recorded == args[2];
+  if (replaces && !hash.empty()) Store(records, std::string(kDefaultUser), rules);
+  if (replaces || recorded == nullptr) records.Set(kPasswordFileRecord, hash);
+  reply.Ok();
+}
+
 void FirstUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   UsersAreSettled(records) ? reply.Ok() : FileUsers(records, args, reply);
 }
@@ -420,6 +437,7 @@ void ApplyUsersCommand(keyspace::Records& records, Args args, ReplyWriter& reply
   if (is(kFileUsersCommand)) return FileUsers(records, args, reply);
   if (is(kKnownFileCommand) && args.size() == 2) return KnownFile(records, args, reply);
   if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(records, args, reply);
+  if (is(kPasswordFileCommand) && args.size() >= 2) return PasswordFile(records, args, reply);
   if (is(kFirstUsersCommand)) return FirstUsers(records, args, reply);
 }
 
@@ -438,6 +456,15 @@ std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTa
     args.push_back(user);
     args.push_back(EncodeUser(rules));
   }
+  return args;
+}
+
+std::vector<std::string> MakePasswordFileCommand(const keyspace::Records& records,
+                                                 const std::string& hash) {
+  const keyspace::Records::Text recorded = records.Find(kPasswordFileRecord);
+  if (recorded != nullptr && *recorded == hash) return {};
+  std::vector<std::string> args = {std::string(kPasswordFileCommand), hash};
+  if (recorded != nullptr) args.push_back(*recorded);
   return args;
 }
 

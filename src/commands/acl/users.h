@@ -32,6 +32,9 @@ inline constexpr std::string_view kUserRecords = "user:";
 inline constexpr std::string_view kDeletedUsersRecord = "users-deleted";
 // This record lists the user names from the last applied configuration, each preceded by a space.
 inline constexpr std::string_view kNamesInFile = "users-in-file";
+// This record holds the hash of the password file on which the voters last agreed. It is empty if
+// they had no such file.
+inline constexpr std::string_view kPasswordFileRecord = "users-password-file";
 
 // Immutable: a changed user is a new object.
 struct AclUser {
@@ -180,6 +183,10 @@ inline constexpr std::string_view kKnownFileCommand = "_users-known";
 // Works like kReplaceUsersCommand if the cluster knows other ACL files, but not this one. A known
 // file must not undo the changes made since. Arguments: <digest> [<user> <record>] ...
 inline constexpr std::string_view kEditedUsersCommand = "_users-edited";
+// Changes kPasswordFileRecord from <previous> to <hash>, and makes a hash that is not empty the
+// only password of the default user. Without <previous>, it only creates a missing record. Needs
+// keyspace::kLevelOfVersion12. Arguments: <hash> [<previous>]
+inline constexpr std::string_view kPasswordFileCommand = "_users-password";
 
 // The common name prefix of all internal commands that change ACL users.
 inline constexpr std::string_view kUsersCommandPrefix = "_user";
@@ -196,6 +203,9 @@ using AclUserTable = std::map<std::string, AclUserRules, std::less<>>;
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
                                             const std::vector<std::string>& rules);
 std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users);
+// Returns kPasswordFileCommand, or no words if `hash` is recorded already.
+std::vector<std::string> MakePasswordFileCommand(const keyspace::Records& records,
+                                                 const std::string& hash);
 
 // Returns true once the cluster has stored its initial users, that is, once the default user has a
 // record.

@@ -174,16 +174,19 @@ Status Client::ExplainClosure(const Status& broken) const {
 
 Status Client::LogIn(const ConnectOptions& options) {
   if (options.user.empty() && options.password.empty()) return {};
-  std::vector<std::string> auth = {"AUTH", options.user, options.password};
-  if (options.read_password) {
-    KIWI_ASSIGN_OR_RETURN(auth.back(), options.read_password());
+  std::vector<std::string> passwords = {options.password};
+  if (options.read_passwords) {
+    KIWI_ASSIGN_OR_RETURN(passwords, options.read_passwords());
   }
-  if (options.user.empty()) auth.erase(auth.begin() + 1);
-  KIWI_ASSIGN_OR_RETURN(const Value reply, Command(auth));
-  if (!reply.error) return {};
-  const bool secret = EchoesArgument(reply, auth[1]);
-  return {StatusCode::kInvalidArgument,
-          address_.ToString() + ": " + (secret ? "ERR the server refuses AUTH" : reply.text)};
+  std::string refusal;
+  for (const std::string& password : passwords) {
+    std::vector<std::string> auth = {"AUTH", options.user, password};
+    if (options.user.empty()) auth.erase(auth.begin() + 1);
+    KIWI_ASSIGN_OR_RETURN(const Value reply, Command(auth));
+    if (!reply.error) return {};
+    refusal = EchoesArgument(reply, auth[1]) ? "ERR the server refuses AUTH" : reply.text;
+  }
+  return {StatusCode::kInvalidArgument, address_.ToString() + ": " + refusal};
 }
 
 void Client::SetTimeout(int64_t timeout_ms) {

@@ -53,8 +53,8 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out);
 struct ConnectOptions {
   std::string user = {};  // empty for the default user
   std::string password = {};
-  // If set, supplies the password anew for each login. Any thread may call it.
-  std::function<Result<std::string>()> read_password = nullptr;
+  // If set, supplies the passwords to try in turn, anew for each login. Any thread may call it.
+  std::function<Result<std::vector<std::string>>()> read_passwords = nullptr;
   std::shared_ptr<const tls::Context> tls = nullptr;  // Null means plain TCP.
   // The name that the server's certificate must contain; also sent as SNI. If empty, the host that
   // the client connects to is used.

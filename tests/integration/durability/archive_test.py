@@ -453,6 +453,10 @@ def test_an_archiver_follows_a_change_of_its_password(node, archive, tmp_path):
     set_password("first")
     with archiver(node, archive, "--user", "archiver", "--password-file", tmp_path / "password") as said:
         wait_until("it has a backup", lambda: "stored a backup" in said())
+        (tmp_path / "password").write_text("second")  # The file may change long before the cluster does.
+        assert node.command("CLIENT", "KILL", "USER", "archiver") > 0
+        ok(node.command("SET", "early-job", 1))
+        wait_until("the write is archived", lambda: "early-job" in ctl("log", archive).stdout, pause=0.1)
         set_password("second")
         assert node.command("CLIENT", "KILL", "USER", "archiver") > 0
         ok(node.command("SET", "late-job", 1))

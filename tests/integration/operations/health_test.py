@@ -725,8 +725,9 @@ def test_a_short_replay_is_only_a_pause(node):
     assert wait_until("the node listens", lambda: node.ask("GET", "n")) == b"100"
 
 
-def test_a_single_node_says_that_it_replays(systemd):
-    node = lone_node()
+@pytest.mark.parametrize("cluster_mode", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_single_node_says_that_it_replays(systemd, cluster_mode):
+    node = lone_node(cluster_mode and {"cluster-enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"})
     with node.client() as client:
         ok(client.command("SAVE"))
         saved = client.command("LASTSAVE")

@@ -1,5 +1,6 @@
 {{- if not .Values.existingSecret }}
-{{- $old := (lookup "v1" "Secret" .Release.Namespace (include "kiwi.name" .)).data | default dict -}}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace (include "kiwi.name" .) }}
+{{- $old := $secret.data | default dict -}}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -10,8 +11,11 @@ metadata:
   annotations:
     # The volumes outlive the release, and their data need the same secrets.
     helm.sh/resource-policy: keep
+{{- /* Only a tool without a cluster gets no list of Secrets. Kubernetes never makes a Secret mutable again. */}}
+{{- if or $secret.immutable (not (or $secret (lookup "v1" "Secret" .Release.Namespace ""))) }}
 # A tool that only renders the chart draws new values each time. It must fail, and not lock the pods out of their cluster.
 immutable: true
+{{- end }}
 data:
   {{- range list "password" "raft-secret" "metrics-token" }}
   {{ . }}: {{ get $old . | default (randAlphaNum 48 | b64enc) }}
