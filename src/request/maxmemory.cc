@@ -144,6 +144,8 @@ Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* b
 uint64_t Evictor::limit() const {
   const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
   const uint64_t cut = pressure_->cut_bytes();
+  if (const uint64_t cap = pressure_->cap_bytes(); cap != 0 && cap < maxmemory)
+    return std::clamp(maxmemory - std::min(maxmemory, cut), cap / 2, cap);
   if (cut <= maxmemory / 2) return maxmemory - cut;
   // The cut may come from a smaller member, or from before a change of maxmemory.
   static const uint64_t container = memory::LimitBytes();

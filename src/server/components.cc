@@ -1,11 +1,15 @@
 #include "server/components.h"
 
+#include <algorithm>
 #include <string>
 #include <utility>
 
+#include "base/memory_usage.h"
 #include "request/engine.h"
 #include "request/peer_answers.h"
 #include "request/thread_state.h"
+#include "server/derived_defaults.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::server {
 
@@ -23,6 +27,15 @@ membership::Presentation PresentationOf(const ServerOptions& options) {
   const std::string& real_roles = options.member.real_roles;
   return real_roles == "yes" || (real_roles == "auto" && has_sentinel) ? Presentation::kRealRoles
                                                                        : Presentation::kOneServer;
+}
+
+// Returns the capacity for memory::PressureControl. A configured maxmemory is trusted to fit.
+uint64_t CacheCapacity(const ServerOptions& options, const config::Config& config) {
+  if (!options.cluster || !options.engine.cache_mode()) return 0;
+  const uint64_t limit = memory::LimitBytes();
+  if (limit == memory::PhysicalBytes()) return UINT64_MAX;
+  return std::max(CacheMaxmemory(limit, storage::ScratchTakesMemory(options.engine.dir)),
+                  static_cast<uint64_t>(config.GetNumber("maxmemory")));
 }
 
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
@@ -160,9 +173,14 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       event_trimmer(engine.get(), &channel),
       access_reporter(&engine->keyspace(), &path.reads, &path.memory.evictor(), &peer_calls),
       defragmenter(engine.get(), &channel, clock),
-      pressure_control(&pressure, engine.get(), &path.memory, &defragmenter, &peer_calls),
+      pressure_control(&pressure, engine.get(), &path.memory, &defragmenter, &peer_calls,
+                       CacheCapacity(options, *config)),
       client_evictor(&registry, &client_settings, &path.memory, &stats),
       cron(this) {
+  if (cluster) {
+    cluster->router().SetSnapshotGate(
+        [this](raft::NodeId peer) { return pressure_control.OldestFittingIndex(peer); });
+  }
   view = {.clock = clock,
           .cluster_enabled = options.cluster_enabled,
           .config = config,

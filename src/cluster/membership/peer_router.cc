@@ -1,5 +1,6 @@
 #include "cluster/membership/peer_router.h"
 
+#include <algorithm>
 #include <map>
 #include <utility>
 
@@ -191,7 +192,11 @@ void PeerRouter::ReportSnapshot(raft::NodeId peer, bool success) {
 
 raft::LogIndex PeerRouter::FirstIndex() { return parts_.log->FirstIndex(); }
 
-Status PeerRouter::ProvideCheckpoint(raft::LogIndex index) {
+Status PeerRouter::ProvideCheckpoint(raft::NodeId peer, raft::LogIndex index) {
+  if (snapshot_gate_) {
+    KIWI_ASSIGN_OR_RETURN(const raft::LogIndex oldest, snapshot_gate_(peer));
+    index = std::max(index, oldest);
+  }
   return parts_.node->ProvideCheckpoint(index);
 }
 

@@ -3,9 +3,11 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "base/status.h"
 #include "clients/peers/peer_calls.h"
@@ -48,6 +50,11 @@ class PeerRouter final : public raft::Peers,
 
   PeerRouter(const ClusterOptions* options, const Collaborators& collaborators);
 
+  // The gate returns the lowest index of a checkpoint that may be sent to a peer, or an error for
+  // ProvideCheckpoint. It runs on the snapshot thread, so set it before the cluster starts.
+  using SnapshotGate = std::function<Result<raft::LogIndex>(raft::NodeId)>;
+  void SetSnapshotGate(SnapshotGate gate) { snapshot_gate_ = std::move(gate); }
+
   // --- raft::Peers ---
   void Send(raft::Message message) override;
   void Flush() override { parts_.transport->FlushData(); }
@@ -77,7 +84,7 @@ class PeerRouter final : public raft::Peers,
   // --- raft::SnapshotHost ---
   void ReportSnapshot(raft::NodeId peer, bool success) override;
   raft::LogIndex FirstIndex() override;
-  Status ProvideCheckpoint(raft::LogIndex index) override;
+  Status ProvideCheckpoint(raft::NodeId peer, raft::LogIndex index) override;
   bool QuorumAwaitsSnapshot() override;
   uint64_t AppendedBytes() override;
   Status SnapshotStaged(raft::Message message, std::unique_ptr<raft::SnapshotStage> stage) override;
@@ -91,6 +98,7 @@ class PeerRouter final : public raft::Peers,
 
   const ClusterOptions& options_;
   const Collaborators parts_;
+  SnapshotGate snapshot_gate_;
 };
 
 }  // namespace kiwi::membership

@@ -178,7 +178,7 @@ Status SnapshotSender::Open(Outgoing* out) {
   // since.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
-  KIWI_RETURN_IF_ERROR(host_->ProvideCheckpoint(out->message.snapshot.index));
+  KIWI_RETURN_IF_ERROR(host_->ProvideCheckpoint(out->message.to, out->message.snapshot.index));
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
   out->appended_at_open = host_->AppendedBytes();
   out->started_unix_ms = out->progressed_unix_ms = clock_->WallMs();

@@ -80,7 +80,7 @@ class SnapshotHost {
   // Returns ok once StateMachine::OpenSnapshot would open a checkpoint that covers `index`, the
   // index of the core's snapshot. A host that writes checkpoints only on request begins one, and
   // returns kBusy until it is written. Any other error fails the attempt.
-  virtual Status ProvideCheckpoint(LogIndex /*index*/) { return {}; }
+  virtual Status ProvideCheckpoint(NodeId /*peer*/, LogIndex /*index*/) { return {}; }
   // Returns true if nothing can be committed until a voter has its snapshot. The rate limit, which
   // protects the clients' traffic, does not apply then.
   virtual bool QuorumAwaitsSnapshot() { return false; }

@@ -99,7 +99,13 @@ void Pressure::Publish() {
 
 std::string Pressure::Describe() const {
   MutexLock lock(mu_);
-  if (own_verdict_ != Verdict::kRefuse && own_cut_bytes_ == 0) return {};
+  if (own_verdict_ != Verdict::kRefuse && own_cut_bytes_ == 0) {
+    const uint64_t cap = cap_bytes();
+    if (cap == 0) return {};
+    return fmt::format(
+        "a member's container is too small for maxmemory, so the cache stays below {}",
+        metrics::HumanBytes(cap));
+  }
   return fmt::format(
       "the container uses {} of its {}, so {}", metrics::HumanBytes(usage_.unreclaimable_bytes),
       metrics::HumanBytes(usage_.limit_bytes),

@@ -33,8 +33,9 @@ class Pressure {
   struct Report {
     bool waits = false;
     uint64_t cut_bytes = 0;
+    uint64_t capacity_bytes = 0;  // See PressureControl. Version 0.11 skips it.
 
-    static auto Fields(auto& r) { return std::tie(r.waits, r.cut_bytes); }
+    static auto Fields(auto& r) { return std::tie(r.waits, r.cut_bytes, r.capacity_bytes); }
     bool operator==(const Report&) const = default;
   };
   // The means by which this node can free memory.
@@ -66,6 +67,9 @@ class Pressure {
   bool high() const { return high_.load(std::memory_order_relaxed); }
   // Returns how far below maxmemory eviction should aim.
   uint64_t cut_bytes() const { return cut_bytes_.load(std::memory_order_relaxed); }
+  // The size at which eviction must aim so that the data fit the smallest member; 0: any.
+  uint64_t cap_bytes() const { return cap_bytes_.load(std::memory_order_relaxed); }
+  void SetCap(uint64_t bytes) { cap_bytes_ = bytes; }
   // Says how this node's own pressure affects clients. Returns an empty string if it does not.
   std::string Describe() const KIWI_EXCLUDES(mu_);
 
@@ -83,6 +87,7 @@ class Pressure {
   Clock& clock_;
   std::atomic<int64_t> credit_{0};  // The bytes left until the next sample.
   std::atomic<bool> high_{false};
+  std::atomic<uint64_t> cap_bytes_{0};
   // These two include the reports of the other members.
   std::atomic<Verdict> verdict_{Verdict::kAdmit};
   std::atomic<uint64_t> cut_bytes_{0};

@@ -209,3 +209,19 @@ def test_a_full_cache_tells_the_other_nodes_about_reads(start_cluster):
         reader.command("STRLEN", 0)
         return leader.command("OBJECT", "IDLETIME", 0) + 2 <= leader.command("OBJECT", "IDLETIME", 1)
     wait_until("the leader has heard of the reads", only_the_key_in_use_is_fresh)
+
+
+@pytest.mark.needs("namespaces")
+def test_a_cache_fits_its_smallest_member(start_cluster):
+    cluster = start_cluster({"storage.backend": "memory", "maxmemory": 1024 * MB})
+    leader, small = cluster.leader(), cluster.followers()[0]
+    for key in range(48):
+        assert leader.command("SETRANGE", key, MB - 1, "x") == MB
+    small.stop()
+    del small.args["maxmemory"]
+    start_after(small, limit_memory(80 * MB))
+    wait_until("the node votes again", lambda: small.status().get("ready") == "yes")
+    assert 0 < small.command("DBSIZE") < 36
+    wait_until("the cache says why it is small", lambda: "too small" in leader.conditions().get("memory-pressure", ""))
+    small.stop()
+    wait_until("the cache may grow again", lambda: "memory-pressure" not in leader.conditions())

@@ -165,6 +165,24 @@ def test_burst_of_writers(cache, through):
             cache.assert_recovers()
 
 
+def test_a_rolling_restart_lowers_the_limit(limit, chance):
+    with memory_cgroups(3, 2 * limit) as groups, contextlib.closing(Cluster({"storage.backend": "memory"})) as cluster:
+        for node, group in zip(cluster.servers, groups):
+            node.launcher = group.launcher()
+        cache = Cache(cluster.start(), chance)
+        cache.fill(20_000)
+        for node, group in zip(cluster.servers, groups):
+            node.stop()
+            group.set_limit(limit // 2)
+            node.start(wait=False)
+            wait_until("the node votes again", lambda: node.check_alive() and node.status().get("ready") == "yes",
+                       DEADLINE_SECONDS)
+            assert int(info(node)["used_memory_dataset"]) > limit // 8, "the cache is still warm"
+            cache.write(20_000, 1 / 2)
+        wait_until("maxmemory has followed", lambda: max(cache.figures("maxmemory")) < limit // 2)
+        Cache(cluster, chance).assert_recovers()
+
+
 @both_sizes
 def test_shifting_value_sizes(cache):
     survivors = []  # Reads keep these keys from being evicted, so that the pages of earlier sizes stay in use.
