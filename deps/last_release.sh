@@ -15,4 +15,4 @@ if [[ ! -e $folder/$commit ]]; then
   touch "$folder/$commit"
 fi
 make -C "$folder" configure-server
-ninja -j"${JOBS:-$(utils/processors.sh)}" -C "$folder/build" kiwi-server
+ninja -j"${JOBS:-$(utils/processors.sh)}" -C "$folder/build" kiwi-server kiwi-ctl

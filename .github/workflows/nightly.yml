@@ -13,8 +13,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [durability, consensus, sanitizers, commands, limits, slow, clients, fuzz, deploy, endurance]
+        suite: [durability, consensus, sanitizers, commands, limits, slow, clients, fuzz, deploy, kubernetes, endurance]
         target: [verify]
+        exclude:
+          - suite: kubernetes  # It has its own job, because kind needs the Docker of the runner.
         include:
           - {target: check, suite: all}
           - {target: check, suite: coverage}
@@ -47,4 +49,26 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: test-logs-${{ matrix.suite }}
+          path: build*/test-logs/
+
+  kubernetes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: helm/kind-action@v1
+        with:
+          install_only: true
+      - run: make verify NAME=kubernetes DEPTH=full CLUSTER=kind
+      - name: Keep the logs of failed tests
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs-kubernetes
           path: build*/test-logs/

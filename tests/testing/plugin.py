@@ -51,6 +51,9 @@ def pytest_addoption(parser):
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--public-data", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
+    add("--kubeconfig", type=pathlib.Path, help="the disposable cluster on which the suite kubernetes runs")
+    add("--cluster-driver", type=pathlib.Path, help="the script that loads images into it and crashes its nodes")
+    add("--registry", default="localhost", help="the registry in the names of those images")
     add("--cells", type=int, default=40, help="the matrix test runs about this many cells under each condition")
     add("--cell", default="", help="run only the cells of the matrix whose names match this regular expression")
 

@@ -3,7 +3,7 @@ import pytest
 
 QUICK = "test"  # The name by which --suite selects the tests of `make test`.
 # The suites of tests/suites.toml that have Python tests of their own.
-NAMES = [QUICK, "durability", "consensus", "commands", "limits", "slow", "clients", "deploy", "endurance"]
+NAMES = [QUICK, "durability", "consensus", "commands", "limits", "slow", "clients", "deploy", "kubernetes", "endurance"]
 depth = "default"  # pytest replaces it with --depth.
 
 

@@ -1,0 +1,130 @@
+"""The client that runs in a pod, so that it meets Services and cluster DNS as an application does.
+
+It reads pickled calls of Application's methods from its input, and writes their pickled results to its output.
+"""
+import collections
+import contextlib
+import itertools
+import os
+import pickle
+import ssl
+import sys
+import threading
+import time
+
+from testing.resp import Client, RespError
+
+WRITERS = 3
+WRITES_PER_CONNECTION = 20
+
+
+class Session(contextlib.ExitStack):
+    """Connections that start at one host, and follow redirects to other shards."""
+
+    def __init__(self, application, host, timeout):
+        super().__init__()
+        self._application, self._host, self._timeout, self._clients = application, host, timeout, {}
+
+    def command(self, *command):
+        host, prefix = self._host, []
+        for _ in range(5):
+            if host not in self._clients:
+                client = self.enter_context(Client(6379, host, timeout=self._timeout, tls=self._application.tls))
+                if (reply := client.command("AUTH", *self._application.login)) != "OK":
+                    return reply
+                self._clients[host] = client
+            reply = self._clients[host].pipeline([*prefix, command])[-1]
+            if not (isinstance(reply, RespError) and reply.startswith(("MOVED ", "ASK "))):
+                break
+            host, prefix = reply.split()[2].rpartition(":")[0], [["ASKING"]] * reply.startswith("ASK ")
+        return reply
+
+
+class Application:
+    def __init__(self):
+        self.login, self.tls = (), None
+        if os.path.exists("/tls/ca.crt"):
+            self.tls = ssl.create_default_context(cafile="/tls/ca.crt")
+            self.tls.load_cert_chain("/tls/tls.crt", "/tls/tls.key")
+            self.tls.check_hostname = False  # The tests also reach pods by their addresses.
+        self._numbers, self._acknowledged = itertools.count(), []
+        self._stopping, self._writers, self._times, self._errors = threading.Event(), [], [], []
+
+    def log_in(self, *login):
+        """Sets the arguments of AUTH for new connections."""
+        self.login = login
+
+    def ask(self, host, *command):
+        """Returns the reply, or None if the host does not answer."""
+        with contextlib.suppress(OSError), Session(self, host, 10) as session:
+            return session.command(*command)
+        return None
+
+    def start_writing(self, host):
+        self._stopping.clear()
+        self._times, self._errors = [time.monotonic()], []
+        self._writers = [threading.Thread(target=self._write, args=[host], daemon=True) for _ in range(WRITERS)]
+        for writer in self._writers:
+            writer.start()
+
+    def stop_writing(self):
+        """Returns the longest time without an acknowledged write in seconds, its time of day, and the errors."""
+        times = sorted([*self._times, time.monotonic()])
+        self._stopping.set()
+        for writer in self._writers:
+            writer.join()
+        pause, begin = max((after - before, before) for before, after in itertools.pairwise(times))
+        clock = time.strftime("%T", time.gmtime(begin + time.time() - time.monotonic()))
+        return pause, clock, dict(collections.Counter(self._errors))
+
+    def count_writes(self):
+        return len(self._acknowledged)
+
+    def count_missing(self, host):
+        """Returns how many of all acknowledged keys the host lacks, or None if it cannot tell."""
+        by_tag = collections.defaultdict(list)
+        for key in list(self._acknowledged):
+            by_tag[key.partition("}")[0]].append(key)
+        with contextlib.suppress(OSError), Session(self, host, 10) as session:
+            counts = [session.command("EXISTS", *keys) for keys in by_tag.values()]
+            if all(isinstance(count, int) for count in counts):
+                return sum(map(len, by_tag.values())) - sum(counts)
+        return None
+
+    def _write(self, host):
+        """A failed write is retried, so that one shard that is down soon stops all writers."""
+        number = next(self._numbers)
+        while not self._stopping.is_set():
+            try:
+                with Session(self, host, 2) as session:
+                    for _ in range(WRITES_PER_CONNECTION):
+                        if self._stopping.wait(0.1) or not self._write_key(session, f"{{{number % 16}}}{number}"):
+                            break
+                        number = next(self._numbers)
+            except OSError as error:
+                self._errors.append(f"connection: {error}")
+
+    def _write_key(self, session, key):
+        """Reads the last key of any writer, and writes a new one. Returns false after an error reply."""
+        read = session.command("EXISTS", self._acknowledged[-1]) if self._acknowledged else 1
+        if read == 0:
+            self._errors.append("stale read")
+        reply = read if isinstance(read, RespError) else session.command("SET", key, 1)
+        if reply != "OK":
+            self._errors.append(str(reply)[:100])
+            return False
+        self._acknowledged.append(key)
+        self._times.append(time.monotonic())
+        return True
+
+
+def main():
+    application = Application()
+    while sys.stdin.buffer.peek():
+        method, args = pickle.load(sys.stdin.buffer)
+        pickle.dump(getattr(application, method)(*args), sys.stdout.buffer)
+        sys.stdout.buffer.flush()
+
+
+if __name__ == "__main__":
+    main()
