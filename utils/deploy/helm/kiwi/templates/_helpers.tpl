@@ -277,10 +277,12 @@ maxmemory {{ . }}
 {{- $old := int .spec.replicas }}
 {{- $new := int $.Values.replicas }}
 {{- $lastToUpdate := lookup "v1" "Pod" $.Release.Namespace (print .metadata.name "-0") | default .spec.template }}
+{{- $server := toJson $lastToUpdate.spec.containers }}
+{{- $waits := and (contains "KIWI_RAFT_SHUTDOWN_WAIT" $server) (not (contains (print $.Values.image.repository ":0.11") $server)) }}
 {{- if ne (contains "raft.host-pattern" (toJson .spec.template)) (gt $new 1) }}
 {{- fail (printf "cannot scale from %d to %d: a release cannot change between a single node and a cluster. Install a second release, and copy the data with kiwi-ctl import" $old $new) }}
-{{- else if and (lt 1 $new) (lt $new $old) (not (contains "KIWI_RAFT_SHUTDOWN_WAIT" (toJson $lastToUpdate.spec))) }}
-{{- fail (printf "cannot scale from %d to %d while pods of the chart 0.11 run, because they stop regardless of the quorum. Finish the upgrade first" $old $new) }}
+{{- else if and (lt 1 $new) (lt $new $old) (not $waits) }}
+{{- fail (printf "cannot scale from %d to %d while pods of the chart 0.11 run, or its image, because they stop regardless of the quorum. Finish the upgrade first" $old $new) }}
 {{- end }}
 {{- end }}
 {{- end }}
