@@ -107,6 +107,8 @@ void PlannedStop::Await(runtime::Duration limit, FunctionRef<bool()> interrupted
     if (reason != nullptr) {
       KIWI_LOG(kWarn, "stopping regardless of the quorum reason=\"{}\" obstacle=\"{}\"", reason,
                survey.obstacle);
+      // The others may be a majority once this node has given up its vote.
+      if (deadline.expired()) return Leave();
       break;
     }
     runtime::Pause(static_cast<int64_t>(50 + jitter.Below(200)) * 1ms);

@@ -130,6 +130,15 @@ def test_a_restarted_node_gets_its_vote_back(start_set, mode):
 
 
 @pytest.mark.slow
+def test_a_surplus_node_gives_up_its_vote_even_if_its_wait_was_in_vain(start_set):
+    nodes = start_set(4, {"raft.shutdown-wait": 1})
+    nodes.kill(2)
+    nodes.write()
+    nodes.nodes[3].stop()
+    nodes.write()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("cause, reason", [("limit", "shutdown-wait has passed"), ("outage", "no member is ready"),
                                            ("sigint", "was interrupted"), ("command", "was interrupted")])
 def test_a_wait_can_end_without_a_majority(start_set, cause, reason):
