@@ -57,6 +57,13 @@ class Cluster:
         self._created.append(Server(args, binary=self._binary, folder=folder, tls=self._tls))
         return self._created[-1]
 
+    def route_through(self, relays):
+        """Makes the nodes reach each other through `relays`, which maps their ids to Relays. Call it before start()."""
+        for node in self._created:
+            node.args["raft.announce-raft-port"] = relays[node.id].port
+        for node in self.servers:
+            node.args["raft.initial-members"] = ",".join(f"{i}@127.0.0.1:{relays[i].port}" for i in self.nodes)
+
     def start(self):
         """Starts all members, waits until they are ready and know that of each other, and returns self."""
         for node in self.servers:

@@ -203,7 +203,7 @@ void Link::ReleaseProbes() {
 // --- Receiving ---
 
 void Link::OnInput(net::Connection& connection) {
-  const size_t arrived = connection.input().data().size();
+  const size_t arrived = connection.input().data().size() - unparsed_bytes_;
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
   // LoginThrottle suspends the connection in order to delay the answer to an authentication
@@ -223,9 +223,10 @@ void Link::OnInput(net::Connection& connection) {
     connection.input().Consume(parsed->bytes);
   }
   if (down_) connection.input().Consume(connection.input().data().size());
+  unparsed_bytes_ = connection.input().data().size();
   if (counters_ == nullptr || !heard || !established_) return;
   counters_->last_contact_ms.store(alive_ms_, std::memory_order_relaxed);
-  Bump<uint64_t>(counters_->bytes_received, arrived - connection.input().data().size());
+  Bump<uint64_t>(counters_->bytes_received, arrived);
 }
 
 Status Link::OnFrame(const Frame& frame) {

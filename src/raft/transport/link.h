@@ -190,6 +190,7 @@ class Link final : public net::Connection::Handler {
   SendWindow window_;
   uint64_t written_ = 0;          // bytes given to the connection
   uint64_t taken_by_socket_ = 0;  // part of written_ that had been sent at the last tick
+  size_t unparsed_bytes_ = 0;     // input that the last OnInput has counted, but left over
 };
 
 int64_t MonotonicMs();

@@ -1,9 +1,12 @@
 """A leader is judged by its progress, and a state without leases ends by itself or is reported."""
+import contextlib
+import os
 import time
 
 import pytest
 
 from testing.cluster import STEADY, Cluster, join, wait_condition
+from testing.relay import Relay
 from testing.resp import ok
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -83,3 +86,42 @@ def test_a_leader_stays_if_no_other_would_do_better(start_cluster, fault, nodes)
     assert leader.leads() and leader.status()["term"] == term
     for node in slowed:
         ok(node.command("FAULT.CLEAR"))
+
+
+@contextlib.contextmanager
+def cluster_behind(relay_class):
+    cluster = Cluster(PATIENT, tls=False)
+    with contextlib.ExitStack() as stack:
+        cluster.route_through({node.id: stack.enter_context(contextlib.closing(relay_class(node.raft_port)))
+                               for node in cluster.servers})
+        yield stack.enter_context(cluster)
+
+
+def test_a_leader_whose_entry_breaks_every_connection_resigns():
+    class Filter(Relay):
+        def passes(self, data):
+            return b"undeliverable" not in data
+
+    with cluster_behind(Filter) as cluster:
+        leader = cluster.wait_serving()
+        assert leader.ask("SET", "key", "undeliverable", timeout=1) != "OK"
+        assert cluster.leader(other_than=leader).command("SET", "key", 1, "NX") == "OK"
+        assert "its entries do not reach" in leader.log.read_text()
+        leader.kill()  # A clean stop would wait for the write.
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_large_entry_on_slow_links_causes_no_election(role):
+    bytes_per_second = 200_000
+
+    class Narrow(Relay):
+        def passes(self, data):
+            time.sleep(len(data) / bytes_per_second)
+            return True
+
+    with cluster_behind(Narrow) as cluster:
+        leader = cluster.wait_serving()
+        term, node = leader.status()["term"], leader if role == "leader" else cluster.followers()[0]
+        ok(node.command("SET", "key", os.urandom(10 * bytes_per_second), timeout=120))
+        assert leader.leads() and leader.status()["term"] == term

@@ -45,10 +45,7 @@ def test_a_recording_shows_data_only_without_tls(tls):
             return stack.enter_context(contextlib.closing(Recorder(port)))
 
         links = {node.id: record(node.raft_port) for node in (*cluster.servers, newcomer)}
-        for node in (*cluster.servers, newcomer):
-            node.args["raft.announce-raft-port"] = links[node.id].port
-        for node in cluster.servers:
-            node.args["raft.initial-members"] = ",".join(f"{i}@127.0.0.1:{links[i].port}" for i in cluster.nodes)
+        cluster.route_through(links)
         stack.enter_context(cluster).wait_serving()
         front = record(cluster.followers()[0].port)
         with Client(front.port, tls=context) as client, cluster.leader().client() as subscriber:
