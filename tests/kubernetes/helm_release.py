@@ -72,9 +72,9 @@ class Release(contextlib.ExitStack):
     def upgrade(self, values, *flags):
         succeeded(self.try_upgrade(values, *flags))
 
-    def try_apply(self, values):
+    def try_apply(self, values, last_release=False):
         """Renders the chart without access to the cluster and applies it, as Argo CD does."""
-        text = succeeded(self.api.helm("template", "--no-hooks", *self._chart(f"{CROWDED},{values}")))
+        text = succeeded(self.api.helm("template", "--no-hooks", *self._chart(f"{CROWDED},{values}", last_release)))
         return self.api.run("kubectl", "apply", "--filename=-", text=text)
 
     def own_secret(self):

@@ -101,6 +101,20 @@ def test_a_single_node_of_the_last_release_upgrades_with_its_old_values(release)
     release.verify()
 
 
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_rendered_manifests_upgrade_the_last_release(release, replicas):
+    values = f"replicas={replicas},{release.own_secret()}"
+    succeeded(release.try_apply(values, last_release=True))
+    release.settle(replicas)
+    before = release.uids()
+    with release.under_load("applying the new chart and image", planned=replicas > 1):
+        if replicas == 1:
+            release.api.kubectl("delete", "statefulset", "kiwi", "--cascade=orphan")
+        succeeded(release.try_apply(values))
+        release.settle(replicas)
+    assert not before & release.uids()
+
+
 def test_a_majority_leaves_in_one_step_and_returns_on_its_old_volumes(release):
     release.install("replicas=7")
     release.settle(7)
@@ -108,6 +122,9 @@ def test_a_majority_leaves_in_one_step_and_returns_on_its_old_volumes(release):
         with release.under_load(f"scaling to {replicas}"):
             release.upgrade(f"replicas={replicas}")
             release.settle(replicas)
+    with release.under_load("losing two of five volumes", planned=False):
+        release.lose("kiwi-0", "kiwi-4")
+        release.settle(5)
 
 
 def test_a_release_with_tls_restarts_and_uninstalls(release):

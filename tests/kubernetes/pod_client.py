@@ -62,18 +62,18 @@ class Application:
 
     def start_writing(self, host):
         self._stopping.clear()
-        self._times, self._errors = [time.monotonic()], []
-        self._writers = [threading.Thread(target=self._write, args=[host], daemon=True) for _ in range(WRITERS)]
+        self._times, self._errors = [[time.monotonic()] for _ in range(WRITERS)], []
+        self._writers = [threading.Thread(target=self._write, args=[host, times], daemon=True) for times in self._times]
         for writer in self._writers:
             writer.start()
 
     def stop_writing(self):
-        """Returns the longest time without an acknowledged write in seconds, its time of day, and the errors."""
-        times = sorted([*self._times, time.monotonic()])
+        """Returns the most seconds that any writer went without an acknowledgement, the time of day, and the errors."""
+        gaps = [gap for times in self._times for gap in itertools.pairwise([*times, time.monotonic()])]
         self._stopping.set()
         for writer in self._writers:
             writer.join()
-        pause, begin = max((after - before, before) for before, after in itertools.pairwise(times))
+        pause, begin = max((after - before, before) for before, after in gaps)
         clock = time.strftime("%T", time.gmtime(begin + time.time() - time.monotonic()))
         return pause, clock, dict(collections.Counter(self._errors))
 
@@ -91,8 +91,8 @@ class Application:
                 return sum(map(len, by_tag.values())) - sum(counts)
         return None
 
-    def _write(self, host):
-        """A failed write is retried, so that one shard that is down soon stops all writers."""
+    def _write(self, host, times):
+        """A failed write is retried, so that one shard that is down stops the writer."""
         number = next(self._numbers)
         while not self._stopping.is_set():
             try:
@@ -100,6 +100,7 @@ class Application:
                     for _ in range(WRITES_PER_CONNECTION):
                         if self._stopping.wait(0.1) or not self._write_key(session, f"{{{number % 16}}}{number}"):
                             break
+                        times.append(time.monotonic())
                         number = next(self._numbers)
             except OSError as error:
                 self._errors.append(f"connection: {error}")
@@ -114,7 +115,6 @@ class Application:
             self._errors.append(str(reply)[:100])
             return False
         self._acknowledged.append(key)
-        self._times.append(time.monotonic())
         return True
 
 

@@ -41,11 +41,12 @@ def test_a_release_with_tls_gains_a_shard_restarts_and_loses_the_shard(release):
 
 
 def test_shards_survive_rollbacks_and_mistakes(release):
-    release.install(f"replicas=1,config.cluster-enabled=true,{QUICK_BALANCER}")
+    release.install(f"replicas=1,{QUICK_BALANCER}")
     release.settle(1)
     release.fill()
-    release.upgrade("shards=1")
-    release.settle(1)
+    for values in ("config.cluster-enabled=true", "shards=1"):
+        release.upgrade(values)
+        release.settle(1)
     scale(release, [1, 2], 1)
     succeeded(release.api.helm("rollback", "kiwi"))
     await_shards(release, [1], 1)
@@ -69,9 +70,10 @@ def test_shards_survive_rollbacks_and_mistakes(release):
     assert "remove-shards" in refusal(release.try_upgrade("shards=1"))
     await_shards(release, [1, 3], 1)
 
-    release.say("rolling back to a revision without shards")
-    assert "immutable" in refusal(release.api.helm("rollback", "kiwi", 1))
+    release.say("rolling back to a revision without shards and cluster mode")
     release.upgrade("shards=2")
+    assert "immutable" in refusal(release.api.helm("rollback", "kiwi", 1))
+    succeeded(release.api.helm("rollback", "kiwi"))
     await_shards(release, [1, 3], 1)
 
 
