@@ -1,6 +1,10 @@
 {{- define "kiwi.statefulSet" -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
 {{- $grace := int (.Values.terminationGracePeriodSeconds | default 3600) -}}
+{{- /* Cluster clients follow redirects to the names of pods. So the pod that restarted last must not take over while
+DNS may still give them its old address. Unlike minReadySeconds, a delay of the stop also holds for a drain. */ -}}
+{{- $redirects := and (gt (int .Values.replicas) 1) (contains "cluster-enabled yes" (include "kiwi.conf" .)) -}}
+{{- $delay := ternary 30 3 $redirects -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.shardName" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -70,7 +74,7 @@ spec:
               value: $(POD_NAME).{{ include "kiwi.nodesDomain" . }}
             # A terminating pod serves on while the quorum needs it. The rest of the grace period is for the shutdown.
             - name: KIWI_RAFT_SHUTDOWN_WAIT
-              value: {{ sub $grace 30 | quote }}
+              value: {{ sub $grace (add $delay 30) | quote }}
             {{- if .Values.shards }}
             - name: KIWI_SHARD_HOST
               valueFrom:
@@ -108,7 +112,7 @@ spec:
             # The node keeps serving until the Service has stopped sending new clients to it.
             preStop:
               sleep:
-                seconds: 3
+                seconds: {{ $delay }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
