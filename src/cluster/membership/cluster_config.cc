@@ -256,7 +256,8 @@ void ClusterConfig::PresumeConfiguredUsers() {
   keyspace::Records users;
   if (!IsOnlyMember(engine_) || users_after_log_.empty() || !users.Load(users_after_log_).ok())
     return;
-  for (const auto& write : PlanOwnUsers(users)) commands::ApplyUserChange(write, users);
+  for (const auto& write : PlanOwnUsers(users, engine_.node().options().feature_level))
+    commands::ApplyUserChange(write, users);
   users_.Presume(users);
 }
 
@@ -276,28 +277,37 @@ void ClusterConfig::ApplyIfAlone() {
   ApplyUsers();
 }
 
-std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
-    const keyspace::Records& records) const {
+std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(const keyspace::Records& records,
+                                                                  uint64_t feature_level) const {
   acl::AclUserTable wanted = configured_users_.table();
   const std::string& hash = configured_users_.password_file_hash();
   const keyspace::Records::Text recorded = records.Find(acl::kPasswordFileRecord);
-  if (!hash.empty() && recorded != nullptr)
-    wanted[std::string(acl::kDefaultUser)] = acl::UserInRecords(records, acl::kDefaultUser)->rules;
+  const acl::AclUserRules present = acl::UserInRecords(records, acl::kDefaultUser)->rules;
+  const bool configured = wanted.contains(acl::kDefaultUser);
+  const bool tracks_file =
+      recorded != nullptr || (configured && feature_level >= keyspace::kLevelOfVersion12);
+  // Without a record, as after an upgrade, a configured password is presumed to be this file's.
+  const bool had_file = recorded != nullptr
+                            ? !recorded->empty()
+                            : tracks_file && acl::CameFromFile(records, acl::kDefaultUser);
+  // Removing the option removes the file's password, but not one that a command has set.
+  const bool outlives_file = had_file && recorded != nullptr && !configured &&
+                             present.passwords != std::vector<std::string>{*recorded};
+  if (outlives_file || (had_file && !hash.empty()))
+    wanted[std::string(acl::kDefaultUser)] = present;
+
   std::vector<std::vector<std::string>> writes;
   if (!acl::FileUsersInForce(records, wanted))
     writes.push_back(acl::MakeUsersCommand(acl::kFileUsersCommand, wanted));
-  // A record proves the feature level, even before the log is replayed.
-  const bool tracks_file =
-      recorded != nullptr ||
-      (!hash.empty() && engine_.node().feature_level() >= keyspace::kLevelOfVersion12);
-  if (auto write = acl::MakePasswordFileCommand(records, hash); tracks_file && !write.empty())
-    writes.push_back(std::move(write));
+  std::vector<std::string> record = acl::MakePasswordFileCommand(records, hash);
+  if (tracks_file && !outlives_file && !record.empty()) writes.push_back(std::move(record));
   return writes;
 }
 
 void ClusterConfig::ApplyUsers() {
   Status changed;
-  for (const auto& write : PlanOwnUsers(engine_.keyspace().records())) {
+  for (const auto& write :
+       PlanOwnUsers(engine_.keyspace().records(), engine_.node().feature_level())) {
     if (changed.ok()) changed = request::ExecuteInternalChange(engine_.node(), write);
   }
   users_.NoteCaughtUp();

@@ -266,6 +266,8 @@ namespace {
 
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
+// Takes the place of kNoChannelsRule, for which version 0.11 takes any unknown word.
+constexpr std::string_view kRecoveryContext = "recovery";
 
 std::string JoinNames(const AclUserTable& users) {
   std::string names;
@@ -325,10 +327,7 @@ void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
     return reply.Error("ERR The rules of one user may take at most 16 MB");
   }
   records.Set(UserRecord(args[1]), std::move(record));
-  // A recovery that sets a password begins with this rule. The record of an old backup must not
-  // make the nodes' files look changed, or they would replace that password.
-  if (args[1] == kDefaultUser && args.size() > 3 && args[3] == "reset")
-    records.Remove(kPasswordFileRecord);
+  if (args[2] == kRecoveryContext) records.Remove(kPasswordFileRecord);
   reply.Ok();
 }
 
@@ -447,6 +446,13 @@ std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRule
       std::string(kSetUserCommand), std::string(user),
       std::string(context.all_channels ? kAllChannelsRule : kNoChannelsRule)};
   for (const std::string& rule : rules) args.push_back(WithoutPassword(rule));
+  return args;
+}
+
+std::vector<std::string> MakeRecoverDefaultCommand(const std::string& password) {
+  std::vector<std::string> args =
+      MakeSetUserCommand(kDefaultUser, {}, {"reset", "on", ">" + password, "~*", "&*", "+@all"});
+  args[2] = kRecoveryContext;
   return args;
 }
 

@@ -203,6 +203,9 @@ using AclUserTable = std::map<std::string, AclUserRules, std::less<>>;
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
                                             const std::vector<std::string>& rules);
 std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users);
+// Returns a kSetUserCommand that gives the default user all rights and `password`. It also removes
+// kPasswordFileRecord, or that of an old backup would make the nodes' files replace `password`.
+std::vector<std::string> MakeRecoverDefaultCommand(const std::string& password);
 // Returns kPasswordFileCommand, or no words if `hash` is recorded already.
 std::vector<std::string> MakePasswordFileCommand(const keyspace::Records& records,
                                                  const std::string& hash);

@@ -581,10 +581,8 @@ class Recovery {
     const ShardId of_file = files.size() == 1 ? files.front().meta.membership.shard : 0;
     context_.newcomers_shard = options_.shard != 0 ? options_.shard : of_file;
     if (password_.empty()) return;
-    context_.new_users = {
-        acl::MakeSetUserCommand(acl::kDefaultUser, {},
-                                {"reset", "on", ">" + password_, "~*", "&*", "+@all"}),
-        acl::MakeUsersCommand(acl::kReplaceUsersCommand, {})};
+    context_.new_users = {acl::MakeRecoverDefaultCommand(password_),
+                          acl::MakeUsersCommand(acl::kReplaceUsersCommand, {})};
   }
 
   Status Run() {
