@@ -14,9 +14,18 @@ newer values as in (.Values.dashboards).enabled, which tolerates a missing paren
 {{- $name -}}
 {{- end }}
 
+{{/* Prints nothing under a tool that only renders the chart. With a cluster, even an empty list has a kind. */}}
+{{- define "kiwi.seesCluster" -}}
+{{ if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}yes{{ end }}
+{{- end }}
+
 {{/* Refuses to rename a running release, which would replace its cluster with an empty one. The label helm.sh/chart
 tells several aliases in one release apart. The objects of chart 0.11 lack it. */}}
 {{- define "kiwi.checkName" -}}
+{{- /* Rendered manifests can upgrade a release only with existingSecret. */}}
+{{- if and (ne .Chart.Name "kiwi") .Values.existingSecret (not (or .Values.nameOverride .Values.fullnameOverride (include "kiwi.seesCluster" .))) }}
+{{- fail (printf "chart 0.11 ignored the alias, and new names would start an empty cluster: set %s.nameOverride=kiwi if chart 0.11 installed this release, and otherwise %s.nameOverride=%s" .Chart.Name .Chart.Name (include "kiwi.appName" .)) }}
+{{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $selector := .spec.selector.matchLabels | default dict }}
 {{- $app := get $selector "app.kubernetes.io/name" }}

@@ -11,8 +11,8 @@ metadata:
   annotations:
     # The volumes outlive the release, and their data need the same secrets.
     helm.sh/resource-policy: keep
-{{- /* Only a tool without a cluster gets no list of Secrets. Kubernetes never makes a Secret mutable again. */}}
-{{- if or $secret.immutable (not (or $secret (lookup "v1" "Secret" .Release.Namespace ""))) }}
+{{- /* Kubernetes never makes a Secret mutable again. */}}
+{{- if or $secret.immutable (not (include "kiwi.seesCluster" .)) }}
 # A tool that only renders the chart draws new values each time. It must fail, and not lock the pods out of their cluster.
 immutable: true
 {{- end }}
