@@ -45,8 +45,10 @@ bool Records::Remove(std::string_view name) {
 
 Records::Frozen Records::Freeze(std::string_view prefix) const {
   Frozen frozen;
-  ForEach(prefix,
-          [&frozen](std::string_view name, const Text& text) { frozen.emplace_back(name, text); });
+  MutexLock lock(mu_);
+  for (auto it = records_.lower_bound(prefix);
+       it != records_.end() && it->first.starts_with(prefix); ++it)
+    frozen.emplace_back(it->first, it->second);
   return frozen;
 }
 

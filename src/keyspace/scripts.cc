@@ -36,39 +36,30 @@ size_t BytesOfLibrary(const StoredLibrary& library) {
   return bytes;
 }
 
-constexpr std::string_view kLuaNameBytes = "abcdefghijklmnopqrstuvwxyz0123456789._";
-
-// Returns true if a Lua expression, and not a statement, must follow `text`.
-bool PrecedesExpression(std::string_view text) {
-  constexpr std::string_view kWords[] = {"return", "if",  "elseif", "and",
-                                         "or",     "not", "while",  "until"};
-  for (;;) {  // Skip blanks and comments.
-    text = text.substr(0, text.find_last_not_of(" \t\r\n") + 1);
-    const size_t comment = text.find("--", text.rfind('\n') + 1);
-    if (comment == std::string_view::npos) break;
-    text = text.substr(0, comment);
+// Returns true if each `redis` or `server` in lower-case `text` begins a call like
+// `redis.call('get', key)`, or names a member that runs no command.
+bool SpellsOutCommands(std::string_view text) {
+  std::string_view rest;
+  const auto skip = [&rest](std::string_view token) {
+    rest.remove_prefix(std::min(rest.size(), rest.find_first_not_of(" \t\r\n")));
+    const bool found = rest.starts_with(token);
+    if (found) rest.remove_prefix(token.size());
+    return found;
+  };
+  constexpr std::string_view kTables[] = {"redis", "server"};
+  for (const std::string_view table : kTables) {
+    for (size_t at = text.find(table); at != std::string_view::npos;
+         at = text.find(table, at + 1)) {
+      rest = text.substr(at + table.size());
+      if (!skip(".") || skip("--")) return false;
+      if (!skip("call") && !skip("pcall")) continue;
+      if (!skip("(") || !(skip("'") || skip("\""))) return false;
+      rest.remove_prefix(
+          std::min(rest.size(), rest.find_first_not_of("abcdefghijklmnopqrstuvwxyz._")));
+      if (!(skip("'") || skip("\"")) || !(skip(",") || skip(")"))) return false;
+    }
   }
-  if (text.empty()) return false;
-  return std::string_view("=,({[+-*/%^<>.").find(text.back()) != std::string_view::npos ||
-         std::ranges::count(kWords, text.substr(text.find_last_not_of(kLuaNameBytes) + 1)) != 0;
-}
-
-// Looks for calls like `n = redis.call('publish', 'user:' .. id, m)` in lower-case `text`.
-bool CountsOtherChannels(std::string_view text) {
-  constexpr std::string_view kName = "publish";
-  for (size_t at = text.find(kName); at != std::string_view::npos; at = text.find(kName)) {
-    std::string_view before = text.substr(0, std::min(at, text.rfind('(', at)));
-    before =
-        before.substr(0, before.find_last_not_of(kLuaNameBytes, before.find_last_not_of(' ')) + 1);
-    text.remove_prefix(at + kName.size());
-    if (!text.starts_with('\'') && !text.starts_with('"')) continue;
-    std::string channel(text.substr(1, 32));
-    std::erase_if(channel, [](char c) { return c == ' ' || (c >= '0' && c <= '9'); });
-    if (!channel.starts_with(",keys[],") && !channel.starts_with(",argv[],") &&
-        PrecedesExpression(before))
-      return true;
-  }
-  return false;
+  return true;
 }
 
 struct ScriptImage {
@@ -91,7 +82,7 @@ StoredProgram::StoredProgram(std::string_view t, std::shared_ptr<ProgramHabits> 
     : id(NextProgramId()),
       text(t),
       mentions_publish(AsciiLower(t).find("publish") != std::string::npos),
-      counts_other_channels(mentions_publish && CountsOtherChannels(AsciiLower(t))),
+      spells_out_commands(SpellsOutCommands(AsciiLower(t))),
       habits(shared != nullptr ? std::move(shared) : std::make_shared<ProgramHabits>()) {}
 
 // --- scripts ---

@@ -46,8 +46,8 @@ struct StoredProgram {
   const uint64_t id;  // unique for this text within the process
   const std::string text;
   const bool mentions_publish;  // The text contains "publish", in any case.
-  // The text seems to use the reply of a PUBLISH whose channel is not simply in KEYS or ARGV.
-  const bool counts_other_channels;
+  // The text seems to name each command that it calls with a string literal.
+  const bool spells_out_commands;
   const std::shared_ptr<ProgramHabits> habits;  // Never null.
 };
 

@@ -139,9 +139,10 @@ struct Request {
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool lacks_room = false;  // The node's account has refused the request, so it must not be logged.
   uint16_t room_waits = 0;  // How often the request has waited for the account.
-  bool on_replica = false;  // See Placement::on_replica.
-  bool looked_up = false;   // PeerLookups has asked the other nodes.
-  int db = 0;               // The session's database at execution.
+  uint8_t refresh_waits = 0;  // How often a script has waited for the subscriber counts.
+  bool on_replica = false;    // See Placement::on_replica.
+  bool looked_up = false;     // PeerLookups has asked the other nodes.
+  int db = 0;                 // The session's database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
   // The transaction of an EXEC request. It is kept until the batch ends, because deferred replies

@@ -67,7 +67,7 @@ struct RequestPath {
                   &breaker, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
         access(&keyspace, &node, &reads),
-        scripts(&keyspace, &pubsub, &admission, &memory, &reads, &recorder),
+        scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
         lookups(&peers, &keyspace.scripts(), in.clients, &admission, &recorder),

@@ -1,5 +1,7 @@
 #include "request/script_runner.h"
 
+#include <algorithm>
+#include <chrono>
 #include <string>
 #include <unordered_map>
 #include <utility>
@@ -8,12 +10,16 @@
 #include "base/check.h"
 #include "base/memory_account.h"
 #include "base/thresholds.h"
-#include "commands/core/pubsub_view.h"
+#include "clients/pubsub/pubsub.h"
 #include "commands/core/renames.h"
+#include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/script_host.h"
+#include "keyspace/feature_level.h"
+#include "raft/node/node.h"
 #include "request/admission.h"
 #include "request/errors.h"
+#include "request/internal_write.h"
 #include "request/thread_state.h"
 
 namespace kiwi::request {
@@ -54,6 +60,13 @@ bool IsLoggedAtOnce(const Batch& batch, const keyspace::ProgramHabits& habits) {
   return habits.writes.load(std::memory_order_relaxed) ||
          (batch.has_pending_writes() && !habits.slow.load(std::memory_order_relaxed) &&
           habits.deterministic.load(std::memory_order_relaxed));
+}
+
+// Returns true if the text of a script shows all commands that it calls. A function never counts,
+// because it may be replaced before the call is applied.
+bool ShowsItsCommands(const ScriptTarget& target) {
+  return target.script != nullptr && target.script->spells_out_commands &&
+         commands::Renames::Local().empty();
 }
 
 }  // namespace
@@ -211,14 +224,73 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& req
           .renames = commands::Renames::Local().encoded()};
 }
 
+// Sets *receivers for ScriptAdmission, unless nobody subscribes. The request has `calls` scripts.
+// Returns a step if the request must wait or has been rejected.
+std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request, Args args,
+                                                 const ScriptTarget& target, size_t calls,
+                                                 std::string* receivers) {
+  constexpr size_t kDeltaBytes = 16 << 10;
+  constexpr size_t kBytesPerRefresh = 32 << 10;
+  if (!pubsub_->AnySubscribers()) return std::nullopt;
+  const bool names_publish = MayPublish(args, target);
+  std::optional<std::string> delta;
+  if (node_->feature_level() >= keyspace::kLevelOfVersion12) delta.emplace();
+  if (delta && (names_publish || !ShowsItsCommands(target))) {
+    // After a burst of subscriptions, calls wait for one refresh instead of each logging the burst.
+    // The limit rises with each wait, so that lasting changes cannot starve a call.
+    const size_t waits = request.refresh_waits;
+    delta = pubsub_->channels().subscriber_table().EncodeDelta(
+        keyspace_->records(), node_->id(),
+        waits == UINT8_MAX ? SIZE_MAX : kDeltaBytes * (1 + waits) / calls);
+    if (!delta || (delta_bytes_ += delta->size()) > kBytesPerRefresh) RefreshSubscribers();
+    if (!delta) {
+      if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
+      ++request.refresh_waits;
+      memory_->Release(batch);
+      return batch.Park(runtime::Future<Status>(), node_->runtime().After(5ms));
+    }
+    if (delta->empty()) return std::nullopt;
+    if (const std::optional<Step> step = ReserveDelta(batch, request, delta->size())) return step;
+  }
+  *receivers = commands::ReceiverCounts::Encode(
+      *pubsub_, names_publish ? commands::ScriptInputs(args) : Args(), delta);
+  return std::nullopt;
+}
+
+// Returns a step if the memory for a logged delta of `bytes` is not available.
+std::optional<Step> ScriptRunner::ReserveDelta(Batch& batch, Request& request, size_t bytes) {
+  constexpr uint64_t kCopies = 3;  // In the batch, the record and the entry.
+  constexpr size_t kUnreservedBytes = 1 << 10;
+  if (bytes <= kUnreservedBytes) return std::nullopt;
+  Pass::Room& room = batch.pass.room;
+  if (!room.held.TryResize(room.estimated + kCopies * bytes)) {
+    return batch.has_pending_writes() ? Step::kEndPass
+                                      : recorder_->Reject(batch, request, memory::kNoRoomError);
+  }
+  room.estimated = room.held.bytes();
+  return std::nullopt;
+}
+
+// Starts to refresh the replicated copy of this node's subscriber counts, unless that is under way.
+// After a failure the deltas stay long, which causes another attempt.
+void ScriptRunner::RefreshSubscribers() {
+  if (refreshing_->exchange(true)) return;
+  delta_bytes_ = 0;
+  const std::vector<std::string> command =
+      pubsub_->channels().subscriber_table().MakeRefreshCommand(
+          keyspace_->records(), node_->id(),
+          [this](uint64_t id) { return node_->membership().HasRole(id); });
+  if (command.empty()) return refreshing_->store(false);
+  InternalWrite::Propose(*node_, scheduler::Priority::kHigh, 0, command,
+                         [refreshing = refreshing_](const WriteResult&) { *refreshing = false; });
+  node_->WakeLog();
+}
+
 // Returns the logged form of the call `args`, which belongs to `request`. The views live as long as
 // the batch.
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
-                                                       Args args,
-                                                       const ScriptTarget& target) const {
-  const std::string receivers = commands::ReceiverCounts::Encode(
-      *pubsub_, MayPublish(args, target) ? commands::ScriptInputs(args) : Args(),
-      target.program != nullptr && target.program->counts_other_channels);
+                                                       Args args, const ScriptTarget& target,
+                                                       std::string_view receivers) const {
   ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
   if (memory_->LogsHeadroom())
@@ -245,7 +317,11 @@ std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, A
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
                                           const ScriptTarget& target) {
   if (std::optional<Step> step = AdmitFlags(batch, request, target)) return step;
-  std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target);
+  std::string receivers;
+  if (std::optional<Step> step =
+          CountReceivers(batch, request, args, target, /*calls=*/1, &receivers))
+    return step;
+  std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target, receivers);
   if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
     return step;
   request.logged_args = std::move(logged);
@@ -259,6 +335,10 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
   // An EVAL may define a new script that a later EVALSHA of the same transaction calls.
   std::unordered_map<std::string_view, ScriptTarget> new_scripts;
   QueuedCommands& queue = batch.session().multi.queue;
+  const auto calls =
+      static_cast<size_t>(std::ranges::count_if(queue.commands(), [](const auto& item) {
+        return item.is_write() && item.command->Is(commands::kScript);
+      }));
   size_t writes = 0;
   size_t logged_bytes = batch.session().multi.bytes();
   for (size_t i = 0; i < queue.size(); ++i) {
@@ -282,8 +362,10 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     if (exec.out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
       return recorder_->Reject(batch, exec, kOutOfMemoryError);
     }
+    std::string receivers;
+    if (const auto step = CountReceivers(batch, exec, args, target, calls, &receivers)) return step;
     memory_->Expect(batch, ExtraBytes(target));
-    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target));
+    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target, receivers));
     logged_bytes += queued.logged_args[1].size();
     if (const std::optional<Step> step = admission_->AdmitSize(batch, exec, logged_bytes))
       return step;

@@ -3,17 +3,27 @@
 // that is known to write skips the attempt.
 #pragma once
 
+#include <atomic>
+#include <cstddef>
+#include <memory>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <vector>
 
-#include "commands/core/pubsub_view.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/maxmemory.h"
 #include "request/read_path.h"
+
+namespace kiwi::pubsub {
+class Pubsub;
+}
+namespace kiwi::raft {
+class Node;
+}
 
 namespace kiwi::request {
 
@@ -23,9 +33,11 @@ class Admission;
 class ScriptRunner {
  public:
   // The collaborators must outlive every call.
-  ScriptRunner(keyspace::Keyspace* keyspace, commands::PubsubView* pubsub, Admission* admission,
-               MemoryLimiter* memory, ReadPath* reads, CommandRecorder* recorder)
+  ScriptRunner(keyspace::Keyspace* keyspace, raft::Node* node, pubsub::Pubsub* pubsub,
+               Admission* admission, MemoryLimiter* memory, ReadPath* reads,
+               CommandRecorder* recorder)
       : keyspace_(keyspace),
+        node_(node),
         pubsub_(pubsub),
         admission_(admission),
         memory_(memory),
@@ -63,16 +75,26 @@ class ScriptRunner {
   std::optional<Step> Prepare(Batch& batch, Request& request, commands::Args args,
                               const commands::ScriptTarget& target);
   commands::ScriptAdmission AdmissionOf(const Batch& batch, const Request& request) const;
+  std::optional<Step> CountReceivers(Batch& batch, Request& request, commands::Args args,
+                                     const commands::ScriptTarget& target, size_t calls,
+                                     std::string* receivers);
+  std::optional<Step> ReserveDelta(Batch& batch, Request& request, size_t bytes);
+  void RefreshSubscribers();
   std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
                                            commands::Args args,
-                                           const commands::ScriptTarget& target) const;
+                                           const commands::ScriptTarget& target,
+                                           std::string_view receivers) const;
 
   keyspace::Keyspace* const keyspace_;
-  commands::PubsubView* const pubsub_;
+  raft::Node* const node_;
+  pubsub::Pubsub* const pubsub_;
   Admission* const admission_;
   MemoryLimiter* const memory_;
   ReadPath* const reads_;
   CommandRecorder* const recorder_;
+  std::atomic<size_t> delta_bytes_{0};  // Logged since the last call of RefreshSubscribers.
+  // Shared with the write in flight, which may outlive this object.
+  const std::shared_ptr<std::atomic<bool>> refreshing_ = std::make_shared<std::atomic<bool>>(false);
 };
 
 }  // namespace kiwi::request

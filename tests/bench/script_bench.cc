@@ -13,7 +13,7 @@ namespace {
 
 class OneHost final : public Host {
  public:
-  bool Call(Args, int, std::string* reply, int64_t*) noexcept override {
+  bool Call(Args, int, bool, std::string* reply, int64_t*) noexcept override {
     reply->append(":1\r\n");
     return true;
   }

@@ -34,7 +34,7 @@ class FuzzHost final : public Host {
  public:
   // "abandon" ends the script, as its first write does in a server. Other commands return their
   // arguments.
-  bool Call(Args args, int resp_version, std::string* bytes, int64_t*) noexcept override {
+  bool Call(Args args, int resp_version, bool, std::string* bytes, int64_t*) noexcept override {
     resp::ReplyWriter reply(bytes, resp_version);
     if (args.size() == 1) {
       reply.Error("ERR wrong number of arguments");

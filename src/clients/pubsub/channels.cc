@@ -65,6 +65,7 @@ std::string_view Channels::Add(SubscriptionKind kind, std::string_view name,
     ++listeners_;
   }
   NoteChange(kind, name);
+  subscriber_table_.Add(kind, name, 1);
   return channel.name;
 }
 
@@ -72,6 +73,7 @@ void Channels::Remove(SubscriptionKind kind, Subscription* subscription) {
   WriterLock lock(mu_);
   Channel& channel = *subscription->channel;
   NoteChange(kind, channel.name);
+  subscriber_table_.Add(kind, channel.name, -1);
   if (kind != SubscriptionKind::kShardChannel) --listeners_;
   Subscription* const last = channel.subscribers.back();
   last->place = subscription->place;
@@ -161,16 +163,6 @@ std::vector<SubscriberCount> Channels::List(SubscriptionKind kind) const {
     list.push_back({.kind = kind, .name = name, .count = channel.subscribers.size()});
   }
   return list;
-}
-
-bool Channels::VisitCounts(commands::PubsubView::CountVisitor visit) const {
-  ReaderLock lock(mu_);
-  for (size_t i = 0; i < tables_.size(); ++i) {
-    for (const auto& [name, channel] : tables_[i]) {
-      if (!visit(static_cast<SubscriptionKind>(i), name, channel.subscribers.size())) return false;
-    }
-  }
-  return true;
 }
 
 Channels::Queues Channels::FindSubscribers(

@@ -24,6 +24,7 @@
 #include "clients/pubsub/monitors.h"
 #include "clients/pubsub/pattern_index.h"
 #include "commands/core/pubsub_view.h"
+#include "commands/core/subscriber_table.h"
 
 namespace kiwi::keyspace {
 class SlotStates;
@@ -91,8 +92,8 @@ class Channels {
   size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // Counts the subscribed names.
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
-  // Implements PubsubView::VisitCounts for this node.
-  bool VisitCounts(commands::PubsubView::CountVisitor visit) const KIWI_EXCLUDES(mu_);
+  // Returns the counts for logged scripts. Pubsub adds those of the other nodes.
+  commands::SubscriberTable& subscriber_table() { return subscriber_table_; }
   // FindSubscribers returns the push queues of all clients with a subscription for which `matches`
   // returns true. `matches` runs under mu_.
   using Queues = std::unordered_set<std::shared_ptr<connection::PushQueue>>;
@@ -125,6 +126,7 @@ class Channels {
   std::atomic<size_t> listeners_{0};  // Subscriptions to channels and patterns.
   std::atomic<bool> notes_changes_{false};
   std::atomic<bool> changed_{false};
+  commands::SubscriberTable subscriber_table_;
 
   // Held during a delivery, so that all subscribers see one order. Taken before mu_.
   mutable Mutex order_mu_;

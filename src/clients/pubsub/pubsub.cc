@@ -1,6 +1,7 @@
 #include "clients/pubsub/pubsub.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "base/fields.h"
@@ -100,13 +101,6 @@ bool Pubsub::AnySubscribers() const {
     return std::ranges::any_of(node.second.by_kind,
                                [](const auto& names) { return !names.empty(); });
   });
-}
-
-bool Pubsub::VisitCounts(CountVisitor visit) const {
-  if (!channels_.VisitCounts(visit)) return false;
-  ReaderLock lock(counts_mu_);
-  return !counts_all_nodes_ ||
-         std::ranges::all_of(counts_, [&](const auto& node) { return node.second.Visit(visit); });
 }
 
 uint64_t Pubsub::Deliver(SubscriptionKind kind, std::string_view channel,
@@ -258,34 +252,46 @@ bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& cou
 
 // --- from other nodes ---
 
-void Pubsub::Counts::Apply(CountsUpdate update) {
-  if (update.replaces_all) *this = {};
-  for (SubscriberCount& channel : update.counts) {
-    auto& names = by_kind[static_cast<size_t>(channel.kind)];
-    const bool is_pattern = channel.kind == SubscriptionKind::kPattern;
-    if (channel.count != 0) {
-      const auto [stored, added] = names.insert_or_assign(std::move(channel.name), channel.count);
-      if (added && is_pattern) patterns.Add(stored->first);
-    } else if (const auto found = names.find(channel.name); found != names.end()) {
-      if (is_pattern) patterns.Remove(found->first);
-      names.erase(found);
-    }
+uint64_t Pubsub::Counts::Take(SubscriptionKind kind, std::string_view name) {
+  auto& names = by_kind[static_cast<size_t>(kind)];
+  const auto found = names.find(name);
+  if (found == names.end()) return 0;
+  if (kind == SubscriptionKind::kPattern) patterns.Remove(found->first);
+  return names.extract(found).mapped();
+}
+
+void Pubsub::Counts::Visit(
+    FunctionRef<void(SubscriptionKind, std::string_view, uint64_t)> visit) const {
+  for (size_t i = 0; i < by_kind.size(); ++i) {
+    for (const auto& [name, count] : by_kind[i])
+      visit(static_cast<SubscriptionKind>(i), name, count);
   }
 }
 
-bool Pubsub::Counts::Visit(CountVisitor visit) const {
-  for (size_t i = 0; i < by_kind.size(); ++i) {
-    for (const auto& [name, count] : by_kind[i]) {
-      if (!visit(static_cast<SubscriptionKind>(i), name, count)) return false;
-    }
+void Pubsub::Apply(CountsUpdate update, Counts& counts) {
+  const auto note = [this](SubscriptionKind kind, std::string_view name, uint64_t from,
+                           uint64_t to) {
+    if (counts_all_nodes_)
+      channels_.subscriber_table().Add(kind, name, static_cast<int64_t>(to - from));
+  };
+  Counts replaced;
+  if (update.replaces_all) std::swap(replaced, counts);
+  for (auto& [kind, name, count] : update.counts) {
+    note(kind, name, replaced.Take(kind, name) + counts.Take(kind, name), count);
+    if (count == 0) continue;
+    const auto stored =
+        counts.by_kind[static_cast<size_t>(kind)].emplace(std::move(name), count).first;
+    if (kind == SubscriptionKind::kPattern) counts.patterns.Add(stored->first);
   }
-  return true;
+  replaced.Visit([&](SubscriptionKind kind, std::string_view name, uint64_t count) {
+    note(kind, name, count, 0);
+  });
 }
 
 void Pubsub::OnCounts(raft::NodeId from, CountsUpdate update) {
   WriterLock lock(counts_mu_);
   Counts& counts = counts_[from];
-  counts.Apply(std::move(update));
+  Apply(std::move(update), counts);
   counts.heard = true;
   counts.version = ++last_version_;
 }
@@ -304,9 +310,11 @@ void Pubsub::FetchUnheard(raft::NodeId leader) {
   queries.reserve(members.size());
   {
     WriterLock lock(counts_mu_);
-    std::erase_if(counts_, [&](const auto& node) {
-      return !node.second.heard && std::ranges::count(members, node.first) == 0;
-    });
+    for (auto node = counts_.begin(); node != counts_.end();) {
+      const bool keeps = node->second.heard || std::ranges::count(members, node->first) != 0;
+      if (!keeps) Apply({.replaces_all = true}, node->second);
+      node = keeps ? std::next(node) : counts_.erase(node);
+    }
     for (const raft::NodeId member : members) queries.push_back({member, counts_[member].version});
   }
   fetches_ = queries.size();
@@ -324,7 +332,6 @@ Result<RelayedCounts> Pubsub::RelayCounts(raft::NodeId member, uint64_t known_ve
   reply.update.replaces_all = true;
   found->second.Visit([&](SubscriptionKind kind, std::string_view name, uint64_t count) {
     reply.update.counts.push_back({kind, std::string(name), count});
-    return true;
   });
   return reply;
 }
@@ -335,7 +342,7 @@ void Pubsub::OnFetched(raft::NodeId member, Result<RelayedCounts> reply) {
   Counts& counts = counts_[member];
   // After a timeout, the last counts are still the best estimate.
   if (counts.heard || reply.status().code() == StatusCode::kUnknownOutcome) return;
-  counts.Apply(reply.ok() ? std::move(reply->update) : CountsUpdate{.replaces_all = true});
+  Apply(reply.ok() ? std::move(reply->update) : CountsUpdate{.replaces_all = true}, counts);
   if (reply.ok()) counts.version = reply->version;
 }
 

@@ -19,6 +19,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/hash.h"
 #include "base/metrics/report.h"
 #include "base/mutex.h"
@@ -71,7 +72,6 @@ class Pubsub final : public commands::PubsubView {
                    std::string_view message) override;
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const override;
   bool AnySubscribers() const override;
-  bool VisitCounts(CountVisitor visit) const override;
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override;
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const override;
 
@@ -105,8 +105,8 @@ class Pubsub final : public commands::PubsubView {
 
  private:
   struct Counts {
-    void Apply(CountsUpdate update);
-    bool Visit(CountVisitor visit) const;
+    uint64_t Take(SubscriptionKind kind, std::string_view name);  // Removes and returns a count.
+    void Visit(FunctionRef<void(SubscriptionKind, std::string_view, uint64_t)> visit) const;
 
     std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
                commands::kSubscriptionKinds>
@@ -128,6 +128,7 @@ class Pubsub final : public commands::PubsubView {
   void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);
   void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(sending_mu_);
   void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);
+  void Apply(CountsUpdate update, Counts& counts) KIWI_REQUIRES(counts_mu_);
   void OnCounts(raft::NodeId from, CountsUpdate update) KIWI_EXCLUDES(counts_mu_);
   Result<RelayedCounts> RelayCounts(raft::NodeId member, uint64_t known_version) const
       KIWI_EXCLUDES(counts_mu_);

@@ -8,7 +8,6 @@
 #include <string_view>
 #include <vector>
 
-#include "base/function_ref.h"
 #include "commands/core/command.h"
 
 namespace kiwi::commands {
@@ -53,10 +52,6 @@ class PubsubView {
   // Returns the number of subscribers that a message would reach.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
   virtual bool AnySubscribers() const = 0;
-  // Visits each node's subscribed names with their counts, under a lock. Returns false as soon as
-  // `visit` does.
-  using CountVisitor = FunctionRef<bool(SubscriptionKind, std::string_view name, uint64_t count)>;
-  virtual bool VisitCounts(CountVisitor visit) const = 0;
   // Returns the subscribed channel or pattern names that match the glob `pattern`. An empty
   // `pattern` matches every name.
   virtual std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const = 0;

@@ -17,6 +17,7 @@
 #include "commands/core/runaways.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_host.h"
 #include "keyspace/feature_level.h"
@@ -489,6 +490,10 @@ constexpr CommandSpec kEvalCommands[] = {
          {.find_keys = FindScriptKeys},
          {"", "7.0.0", kScriptCost, "A call of a script or function, as the log holds it."},
          {.cost = MeteredCost}),
+    Spec(kRefreshSubscribersCommand, RefreshSubscribers, 3, kWrite | kFast | kInternal, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of changes",
+          "Stores a node's subscriber counts for its scripts."},
+         {.feature_level = keyspace::kLevelOfVersion12}),
 };
 
 }  // namespace

@@ -10,7 +10,7 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/coding.h"
-#include "base/glob.h"
+#include "base/fields.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
@@ -168,8 +168,9 @@ std::string_view ScriptHost::CheckClusterMode(const Command& command, Args args)
   return ClusterModeError(command, args);
 }
 
-bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes,
+bool ScriptHost::Call(Args args, int resp_version, bool uses_reply, std::string* reply_bytes,
                       int64_t* work_left) noexcept {
+  uses_reply_ = uses_reply;
   Budget& left = budget();
   left.set_work_left(*work_left);
   resp::ReplyMemory memory;
@@ -270,10 +271,16 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
 
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {
   const SubscriptionKind kind = PublishedKind(command);
+  std::optional<uint64_t> count = 0;
+  if (uses_reply_) count = receivers_.Find(kind, args[1], ctx_.keyspace.records(), budget());
+  if (!count) {
+    return reply.Error(
+        "ERR The message was not published, because its receivers cannot be counted. Ignore the "
+        "reply, or spell out the command and pass the channel in KEYS or ARGV");
+  }
   ctx_.keyspace.TellPublished(kind == SubscriptionKind::kShardChannel, args[1], args[2],
                               /*counts=*/false);
-  reply.Integer(static_cast<int64_t>(
-      receivers_.Find(kind, args[1], ctx_.db.access().feature_level, budget())));
+  reply.Integer(static_cast<int64_t>(*count));
 }
 
 void ScriptHost::Select(Args args, resp::ReplyWriter& reply) {
@@ -331,72 +338,40 @@ namespace {
 constexpr size_t kChannelBytesMax = 1024;
 constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
                                                 SubscriptionKind::kShardChannel};
-// The first byte of the encoded counts whenever there are subscribers. It ensures that the encoding
-// is not empty, because an empty encoding means that there are none.
-constexpr char kAnySubscribers = '+';
-constexpr size_t kSubscriptionListBytesMax = 16 << 10;
-
-// Returns an empty string if the list is too long.
-std::string EncodeSubscriptionList(const PubsubView& pubsub) {
-  std::string list;
-  const bool fits =
-      pubsub.VisitCounts([&](SubscriptionKind kind, std::string_view name, uint64_t count) {
-        if (list.size() + name.size() > kSubscriptionListBytesMax) return false;
-        PutFixed(&list, static_cast<uint8_t>(kind));
-        PutLengthPrefixed(&list, name);
-        PutVarint(&list, count);
-        return true;
-      });
-  return fits ? list : std::string();
-}
-
-uint64_t CountInSubscriptionList(std::string_view list, SubscriptionKind kind,
-                                 std::string_view channel, Budget& budget) {
-  uint64_t receivers = 0;
-  size_t steps = list.size();
-  uint8_t listed = 0;
-  std::string_view name;
-  uint64_t count = 0;
-  while (GetFixed(&list, &listed) && GetLengthPrefixed(&list, &name) && GetVarint(&list, &count)) {
-    if (listed == static_cast<uint8_t>(kind) && name == channel) receivers += count;
-    if (listed != static_cast<uint8_t>(SubscriptionKind::kPattern) ||
-        kind != SubscriptionKind::kChannel)
-      continue;
-    steps += channel.size();
-    if (GlobMatch(name, channel, /*ignore_case=*/false, &steps)) receivers += count;
-  }
-  budget.Spend({.work = static_cast<int64_t>(steps / 4)});
-  return receivers;
-}
+// The first byte of the encoded counts. An empty encoding means that nobody subscribes.
+constexpr char kCountsOfVersion11 = '+';
+constexpr char kCountsAfterDelta = '*';
 
 }  // namespace
 
-std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels, bool lists_all) {
-  if (!pubsub.AnySubscribers()) return {};
-  std::string encoded(1, kAnySubscribers);
+std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels,
+                                   std::optional<std::string_view> delta) {
+  std::string encoded(1, delta ? kCountsAfterDelta : kCountsOfVersion11);
+  if (delta) PutLengthPrefixed(&encoded, *delta);
   for (const std::string_view channel : channels) {
     if (channel.size() > kChannelBytesMax) continue;
     for (const SubscriptionKind kind : kPublishedKinds)
       PutVarint(&encoded, pubsub.Receivers(kind, channel));
   }
-  if (lists_all) encoded += EncodeSubscriptionList(pubsub);  // Version 0.11 ignores the list.
   return encoded;
 }
 
-uint64_t ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel,
-                              uint64_t feature_level, Budget& budget) {
+std::optional<uint64_t> ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel,
+                                             const keyspace::Records& records, Budget& budget) {
   if (encoded_.empty()) return 0;
   if (!std::exchange(decoded_, true)) Decode();
   const auto found = counts_.find({kind, channel});
   if (found != counts_.end()) return found->second;
-  if (subscriptions_.empty() || channel.size() > kChannelBytesMax ||
-      feature_level < keyspace::kLevelOfVersion12)
-    return 1;
-  return CountInSubscriptionList(subscriptions_, kind, channel, budget);
+  if (encoded_.front() == kCountsOfVersion11) return 1;
+  if (!delta_) return std::nullopt;
+  return delta_->Count(kind, channel, records, budget);
 }
 
 void ReceiverCounts::Decode() {
   std::string_view in = encoded_.substr(1);
+  if (std::string_view delta;
+      encoded_.front() == kCountsAfterDelta && GetLengthPrefixed(&in, &delta))
+    delta_ = kiwi::Decode<SubscriberDelta>(delta);
   for (const std::string_view channel : channels_) {
     if (channel.size() > kChannelBytesMax) continue;
     for (const SubscriptionKind kind : kPublishedKinds) {
@@ -405,7 +380,6 @@ void ReceiverCounts::Decode() {
       counts_.insert({{kind, channel}, count});
     }
   }
-  subscriptions_ = in;
 }
 
 }  // namespace kiwi::commands

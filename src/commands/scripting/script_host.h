@@ -15,6 +15,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 #include "commands/core/pubsub_view.h"
+#include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/host.h"
 #include "commands/scripting/lua/watch.h"
 #include "commands/scripting/script_call.h"
@@ -29,20 +30,22 @@ namespace kiwi::commands {
 class ReceiverCounts {
  public:
   // Encodes the receiver counts for the log record. `channels` are the keys and arguments of the
-  // call, any of which may name a channel. The result is empty if there are no subscriptions at
-  // all. With `lists_all`, it ends with a list of all subscriptions, unless that is too long.
-  static std::string Encode(const PubsubView& pubsub, Args channels, bool lists_all);
+  // call, any of which may name a channel. `delta` covers all other channels. It comes from
+  // SubscriberTable::EncodeDelta, is empty if the script is not expected to publish, and must be
+  // nullopt below keyspace::kLevelOfVersion12.
+  static std::string Encode(const PubsubView& pubsub, Args channels,
+                            std::optional<std::string_view> delta);
 
-  // `encoded` must come from Encode, called either with the same `channels` or with an empty list.
+  // `encoded` is empty if nobody subscribes. Otherwise it must come from Encode, called either with
+  // the same `channels` or with an empty list.
   // Both arguments must outlive this object.
   ReceiverCounts(std::string_view encoded, Args channels)
       : encoded_(encoded), channels_(channels) {}
 
-  // Returns the exact count if Encode was given the channel, or has listed all subscriptions.
-  // Otherwise returns 1 if there is any subscription at all, so that a script never wrongly
-  // concludes that nobody listens. Charges `budget` for searching the list.
-  uint64_t Find(SubscriptionKind kind, std::string_view channel, uint64_t feature_level,
-                Budget& budget);
+  // Returns the count, or nullopt if it is unknown. A call in the form of version 0.11 gets 1
+  // instead of nullopt. Charges `budget` for the search.
+  std::optional<uint64_t> Find(SubscriptionKind kind, std::string_view channel,
+                               const keyspace::Records& records, Budget& budget);
 
  private:
   void Decode();
@@ -50,7 +53,7 @@ class ReceiverCounts {
   const std::string_view encoded_;
   const Args channels_;
   bool decoded_ = false;
-  std::string_view subscriptions_;  // The list within encoded_, or empty.
+  std::optional<SubscriberDelta> delta_;
   std::map<std::pair<SubscriptionKind, std::string_view>, uint64_t> counts_;
 };
 
@@ -86,7 +89,8 @@ class ScriptHost final : public lua::Host {
         receivers_(options.admission.receivers, ScriptInputs(ctx.args)),
         db_(ctx.db.index()) {}
 
-  bool Call(Args args, int resp_version, std::string* reply, int64_t* work_left) noexcept override;
+  bool Call(Args args, int resp_version, bool uses_reply, std::string* reply,
+            int64_t* work_left) noexcept override;
   std::optional<bool> MayCall(Args args) override;
   void Log(int level, std::string_view text) override;
   lua::Stop Poll() override { return watched_.Poll(); }
@@ -135,6 +139,7 @@ class ScriptHost final : public lua::Host {
   lua::WatchedCall& watched_;
   Budget own_budget_;
   bool has_written_ = false;
+  bool uses_reply_ = true;  // The script reads the reply of the running command.
   std::vector<std::string_view> renamed_args_;
   ScriptRun inner_;  // Passed to handlers, so that they know that a script is the caller.
   ReceiverCounts receivers_;

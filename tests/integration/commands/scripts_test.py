@@ -219,14 +219,55 @@ def test_publish_in_a_script_counts_the_receivers_of_all_nodes(cluster):
                lambda: (proposer.command("PUBLISH", "news", "m"), proposer.command("SPUBLISH", "news", "m")) == (2, 1))
     assert proposer.command(*call) == [2, 0, 1, 0]
     assert proposer.client().pipeline(in_multi(call, ("PUBLISH", "news", "m")))[-1] == [[2, 0, 1, 0], 2]
-    built = "local n = redis.call('PUBLISH', 'n' .. ARGV[1], 'm') redis.call('RPUSH', 'counts', n) return n"
-    assert [proposer.command("EVAL", built, 0, rest) for rest in ("ews", "ote")] == [2, 1]
-    with proposer.client() as subscriber:
-        subscriber.command("SUBSCRIBE", "x" * 20_000)
-        assert proposer.command(*call) == [2, 0, 1, 1], "the subscriptions are too long for the log"
     proposer.kill()
     proposer.start()
     wait_equal(cluster.servers)
+
+
+# Builds both the command and the channel, and stores the count, so that nodes that disagree would differ.
+BUILT_PUBLISH = """local function call(...) local reply = redis.call(...) return reply end
+                   local n = call(ARGV[1] .. 'LISH', 'user:' .. ARGV[2], 'm') call('RPUSH', 'counts', n) return n"""
+
+
+def test_publish_in_a_script_counts_built_channels_among_many(cluster):
+    proposer, other = cluster.followers()
+
+    def expect(counts):
+        with proposer.client() as client:
+            plain = [("PUBLISH", f"user:{user}", "m") for user in counts]
+            wait_until("the node knows all subscribers", lambda: client.pipeline(plain) == list(counts.values()))
+            calls = [("EVAL", BUILT_PUBLISH, 0, "PUB", user) for user in counts]
+            assert client.pipeline(in_multi(*calls))[-1] == client.pipeline(calls) == list(counts.values())
+
+    with proposer.client() as near, other.client() as far:
+        near.pipeline([("SUBSCRIBE", "user:1"), ("SSUBSCRIBE", "user:2"), ("PSUBSCRIBE", "*3")])
+        expect({1: 1, 2: 0, 3: 1})
+        assert [proposer.command("EVAL", BUILT_PUBLISH, 0, "SPUB", user) for user in (1, 2, 3)] == [0, 1, 0]
+        far.pipeline([("PSUBSCRIBE", "user:3*")] + [("SUBSCRIBE", f"user:{user}") for user in range(3000)])
+        expect({1: 2, 2: 1, 3: 3, 2999: 1, "x" * 2000: 0})
+        far.command("UNSUBSCRIBE", "user:2")
+        expect({1: 2, 2: 0})
+        ok(proposer.command("SAVE"))
+        expect({1: 2, 3: 3})
+        proposer.kill()
+        proposer.start()
+        wait_equal(cluster.servers)
+        expect({1: 1, 2: 0, 3: 2, 2999: 1})
+        other.kill()
+        with proposer.client() as last:
+            last.command("SUBSCRIBE", "user:2")
+            expect({1: 0, 2: 1, 3: 0})
+
+
+def test_publish_in_a_script_refuses_to_guess(node, client):
+    pattern = "user:*" + "x" * 70_000
+    with node.client() as subscriber:
+        subscriber.pipeline([("PSUBSCRIBE", pattern), ("SUBSCRIBE", "other")])
+        assert "cannot be counted" in error_of(client.command("EVAL", BUILT_PUBLISH, 0, "PUB", 1))
+        assert client.command("EVAL", "redis.call('PUBLISH', 'user:' .. 1, 'm')", 0) is None
+        assert client.command("EVAL", "return redis.call('PUBLISH', ARGV[1], 'm')", 0, "user:1") == 0
+        subscriber.command("PUNSUBSCRIBE", pattern)
+        assert client.command("EVAL", BUILT_PUBLISH, 0, "PUB", 1) == 0
 
 
 def test_the_messages_of_a_connection_keep_their_order_on_other_nodes(start_cluster):

@@ -26,7 +26,7 @@ SAMPLES = {
 }
 # The records that hold a kind, and those that describe only the cluster that has written them.
 RECORDS_OF_KINDS = "user.*|index:|events:|configured-settings"
-OWN_RECORDS = "shard:.*|backups|bans|events-lost:|import|salvage|script-overruns|script-runaways|script-time"
+OWN_RECORDS = "shard:.*|backups|bans|events-lost:|import|salvage|script-(overruns|runaways|time)|subscribers"
 
 
 def fill(node):

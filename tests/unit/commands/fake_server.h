@@ -112,7 +112,6 @@ class FakePubsub final : public PubsubView {
     return Subscribers(kind, channel);
   }
   bool AnySubscribers() const override { return true; }
-  bool VisitCounts(CountVisitor) const override { return false; }
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override {
     if (kind == SubscriptionKind::kPattern) return {"a*"};
     return pattern == "*" ? std::vector<std::string>{"a", "b"} : std::vector<std::string>{"b"};

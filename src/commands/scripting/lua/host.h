@@ -22,7 +22,8 @@ class Host {
   // with Stop::kAbandoned. Subtracts the command's work from *work_left; if that becomes negative,
   // the script ends and the reply is invalid. Must not throw: Lua would catch the exception, and
   // this node would diverge from the others.
-  virtual bool Call(Args args, int resp_version, std::string* reply,
+  // `uses_reply` is false for a call that is a statement, where only an error matters.
+  virtual bool Call(Args args, int resp_version, bool uses_reply, std::string* reply,
                     int64_t* work_left) noexcept = 0;
   // Returns whether the ACL user may run the command, or nullopt if the command is unknown.
   virtual std::optional<bool> MayCall(Args args) = 0;

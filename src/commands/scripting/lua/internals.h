@@ -1,5 +1,5 @@
-// Lua's private data structures, and the means to charge a script from inside Lua. Only the files
-// that replace functions of the Lua library use this header: overrides.cc and table.cc.
+// Lua's private data structures, and the means to charge a script from inside Lua. Use this header
+// only for what Lua's public interface cannot do.
 #pragma once
 
 #include <cstddef>
@@ -65,7 +65,11 @@ struct Prototype {
   void* debug_information[4];
   int upvalue_count, constant_count, code_size, line_count, child_count, local_count;
 };
-// Mirrors of the leading members of Lua's global_State and lua_State.
+// Mirrors of the leading members of Lua's CallInfo, global_State and lua_State.
+struct Frame {
+  void* stack_and_code[4];
+  int wanted_results;
+};
 struct Global {
   String** buckets;
   uint32_t string_count;
@@ -80,7 +84,8 @@ struct State {
   Value* top;
   Value* base;
   Global* global;
-  void* call_and_stack[6];
+  Frame* frame;
+  void* code_and_stack[5];
   int stack_size, call_count;
   uint16_t c_calls;  // depth of nested C calls, including the parser's recursion
 };

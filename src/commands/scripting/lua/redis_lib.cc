@@ -9,6 +9,7 @@
 #include "base/build.h"
 #include "base/hash.h"
 #include "base/numbers.h"
+#include "commands/scripting/lua/internals.h"
 #include "commands/scripting/lua/runtime.h"
 #include "net/resp/reply_check.h"
 
@@ -90,7 +91,9 @@ int CallCommand(lua_State* L, bool raise) {
   Run& run = RunOf(L);
   ChargeArguments(L, t_call.args);
   t_call.reply.clear();
-  if (!run.host->Call(t_call.args, run.resp_version, &t_call.reply, &HeapOf(L).budget)) {
+  const bool uses_reply = overrides::StateOf(L).frame->wanted_results != 0;
+  if (!run.host->Call(t_call.args, run.resp_version, uses_reply, &t_call.reply,
+                      &HeapOf(L).budget)) {
     HeapOf(L).stop = Stop::kAbandoned;
     RaiseStop(L);
   }

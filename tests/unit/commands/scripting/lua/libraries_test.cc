@@ -10,7 +10,7 @@ namespace {
 
 class NoHost : public Host {
  public:
-  bool Call(Args, int, std::string*, int64_t*) noexcept override { return false; }
+  bool Call(Args, int, bool, std::string*, int64_t*) noexcept override { return false; }
   std::optional<bool> MayCall(Args) override { return true; }
   void Log(int, std::string_view) override {}
   Stop Poll() override { return Stop::kNone; }

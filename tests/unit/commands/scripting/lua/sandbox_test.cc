@@ -12,7 +12,7 @@ namespace {
 
 class EchoHost : public Host {
  public:
-  bool Call(Args args, int resp_version, std::string* bytes, int64_t*) noexcept override {
+  bool Call(Args args, int resp_version, bool, std::string* bytes, int64_t*) noexcept override {
     resp::ReplyWriter reply(bytes, resp_version);
     if (args[0] == "echo") {
       reply.Bulk(args[1]);
