@@ -1,6 +1,7 @@
 #include "keyspace/blob.h"
 
 #include <sys/mman.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstdint>
@@ -40,16 +41,25 @@ class BlobImage final : public ValueImage {
   BlobCursor cursor_;
 };
 
+// Returns the whole pages within the range to the kernel. They read as zeros afterwards.
+void ReturnPages(const char* bytes, size_t size) {
+  static const auto page = static_cast<uintptr_t>(sysconf(_SC_PAGESIZE));
+  const uintptr_t begin = (reinterpret_cast<uintptr_t>(bytes) + page - 1) / page * page;
+  const uintptr_t end = (reinterpret_cast<uintptr_t>(bytes) + size) / page * page;
+  if (begin < end) (void)madvise(reinterpret_cast<void*>(begin), end - begin, MADV_DONTNEED);
+}
+
 // Works like realloc for a block of which `used` bytes matter. A large one returns its pages as
-// they are copied, because a container may have no room for a second copy.
+// they are copied. The allocator would keep them for a second, in which short writes to many values
+// could double the process's memory.
 char* ReallocateBlob(char* block, size_t used, size_t capacity) {
   constexpr size_t kStepBytes = 1 << 20;  // A multiple of all page sizes.
-  if (used < 4 * kStepBytes) return static_cast<char*>(std::realloc(block, capacity));
+  if (used < kLargeBlockBytes) return static_cast<char*>(std::realloc(block, capacity));
   auto* const moved = static_cast<char*>(Allocate(capacity));
   for (size_t at = 0, step = 0; at < used; at += step) {
     step = std::min(used - at, kStepBytes - reinterpret_cast<uintptr_t>(block + at) % kStepBytes);
     std::memcpy(moved + at, block + at, step);
-    if (step == kStepBytes) (void)madvise(block + at, step, MADV_DONTNEED);
+    ReturnPages(block + at, step);
   }
   std::free(block);
   return moved;
@@ -93,20 +103,21 @@ std::optional<int64_t> Blob::Memoize(
   return figure;
 }
 
-void Blob::Resize(size_t size, bool exact) {
-  KIWI_DCHECK(!pinned(), "a pinned blob must not change");
-  memo_.store(kNoMemo, std::memory_order_relaxed);
-  const size_t kept = std::min(size, size_);
-  WillChange(kept, size_ - kept);  // the truncated part
-  if (size > capacity_ || (exact && AllocationSize(size) < capacity_)) {
-    // Amortise growth: reserve twice the new size, but cap the spare capacity at 1 MiB plus an
-    // eighth of that size.
-    size_t wanted = size;
-    if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
-    capacity_ = AllocationSize(wanted);
-    data_ = ReallocateBlob(data_, kept, capacity_);
+void Blob::Resize(size_t size) {
+  ResizeInPlace(std::min(size, size_));
+  if (AllocationSize(size) != capacity_) {
+    capacity_ = AllocationSize(size);
+    data_ = ReallocateBlob(data_, size_, capacity_);
     KIWI_CHECK(data_ != nullptr, "out of memory");
   }
+  size_ = size;
+}
+
+void Blob::ResizeInPlace(size_t size) {
+  KIWI_DCHECK(!pinned(), "a pinned blob must not change");
+  KIWI_CHECK(size <= capacity_, "the blob is too small");
+  memo_.store(kNoMemo, std::memory_order_relaxed);
+  if (size < size_) WillChange(size, size_ - size);
   size_ = size;
 }
 
@@ -128,7 +139,7 @@ std::unique_ptr<ValueImage> Blob::Capture(Keyspace& keyspace) {
 
 Body* Blob::Clone(int home) const {
   auto* clone = new Blob(home);
-  clone->Resize(size_, /*exact=*/true);
+  clone->Resize(size_);
   std::memcpy(clone->data_, data_, size_);
   return clone;
 }
@@ -143,7 +154,7 @@ Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> 
   // been read. Large steps keep the copying cheap.
   while (blob->size_ < size) {
     const size_t loaded = blob->size_;
-    blob->Resize(std::min<size_t>(size, std::max(8 * loaded, size_t{1} << 20)), /*exact=*/true);
+    blob->Resize(std::min<size_t>(size, std::max(8 * loaded, size_t{1} << 20)));
     if (!in.CopyTo(blob->data_ + loaded, blob->size_ - loaded)) return nullptr;
   }
   return valid(blob->bytes()) ? blob.release() : nullptr;

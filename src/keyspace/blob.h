@@ -32,9 +32,11 @@ class Blob : public PiecedBody {
   // A pinned blob must not be changed; a writer replaces it with a clone. Only strings are pinned.
   bool pinned() const { return pins_.load(std::memory_order_acquire) != 0; }
 
-  // Resizes the blob, keeping existing bytes; new ones are undefined. With `exact`, leaves no spare
-  // capacity. Otherwise growth is amortised O(1).
-  void Resize(size_t size, bool exact);
+  // Resizes the blob, keeping existing bytes; new ones are undefined. The capacity becomes the size
+  // class of `size`. The classes are geometric, so growth is amortised O(1).
+  void Resize(size_t size);
+  // Works like Resize, but keeps the capacity, which must suffice.
+  void ResizeInPlace(size_t size);
   // Call before changing [offset, offset + size). The range may extend past the end.
   void WillChange(size_t offset, size_t size);
   char* mutable_data() {

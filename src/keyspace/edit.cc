@@ -177,7 +177,7 @@ void Edit::PutBlock(Type type, uint8_t encoding, std::string_view block) {
   if (block.size() <= kInlineValueMax) return Put(shape, block);
   ++shape.encoding;
   auto* const blob = new Blob(home());
-  blob->Resize(block.size(), /*exact=*/true);
+  blob->Resize(block.size());
   std::memcpy(blob->mutable_data(), block.data(), block.size());
   PutBody(shape, blob);
 }

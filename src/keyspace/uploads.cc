@@ -16,14 +16,14 @@ namespace {
 // arrive.
 Blob* NewBlob(int home, size_t size) {
   auto* const blob = new Blob(home);
-  blob->Resize(size, /*exact=*/true);
-  blob->Resize(0, /*exact=*/false);
+  blob->Resize(size);
+  blob->ResizeInPlace(0);
   return blob;
 }
 
 void AppendTo(Blob* blob, std::string_view bytes) {
   const size_t offset = blob->size();
-  blob->Resize(offset + bytes.size(), /*exact=*/false);
+  blob->ResizeInPlace(offset + bytes.size());
   std::memcpy(blob->mutable_data() + offset, bytes.data(), bytes.size());
 }
 
@@ -154,7 +154,7 @@ bool Uploads::Load(ValueSource& in) {
   const int home = HomeOf(id);
   BodyRef blob(NewBlob(home, size));
   auto& loaded = static_cast<Blob&>(*blob);
-  loaded.Resize(held, /*exact=*/false);
+  loaded.ResizeInPlace(held);
   if (!in.CopyTo(loaded.mutable_data(), held)) return false;
   auto& stripe = stripes_[static_cast<size_t>(home)];
   if (stripe.contains(id)) return false;

@@ -327,12 +327,9 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
 
 uint64_t GrowthOfStringTo(uint64_t end, Args args, const Db* db) {
   const uint64_t overhead = GrowthOfArgs(args);
-  const uint64_t grown = Allocated(end + end / 3);  // An existing string gets spare capacity.
-  if (db == nullptr) return overhead + grown;
-  const Object* const object = db->FindNoTouch(args[1]);
-  if (object == nullptr || object->type() != keyspace::Type::kString) {
-    return overhead + Allocated(end);
-  }
+  const uint64_t grown = Allocated(end);
+  const Object* const object = db == nullptr ? nullptr : db->FindNoTouch(args[1]);
+  if (object == nullptr || object->type() != keyspace::Type::kString) return overhead + grown;
   if (end <= StringLength(*object)) return overhead;
   return overhead + grown - std::min<uint64_t>(grown, object->memory_bytes());
 }

@@ -147,7 +147,7 @@ char* HashWriter::Splice(size_t offset, size_t old_size, size_t new_size) {
       std::memmove(data + offset + new_size, data + offset + old_size, tail);
     };
     if (new_size < old_size) move_tail();
-    blob->Resize(size, /*exact=*/true);
+    blob->Resize(size);
     if (new_size > old_size) move_tail();
     edit_.AddBytes(static_cast<int64_t>(blob->memory_bytes()) - before);
     return blob->mutable_data() + offset;
@@ -162,7 +162,7 @@ char* HashWriter::Splice(size_t offset, size_t old_size, size_t new_size) {
     }
     shape.encoding = kHashPackedBlob;
     blob = new Blob(edit_.home());
-    blob->Resize(size, /*exact=*/true);
+    blob->Resize(size);
     std::memcpy(blob->mutable_data(), moved.data(), size);
     edit_.PutBody(shape, blob);
     return blob->mutable_data() + offset;

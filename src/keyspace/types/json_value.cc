@@ -30,9 +30,9 @@ void JsonApply(Db& db, std::string_view key, const json::Patch& patch) {
   patch.ForEachOverwritten(
       [&blob](size_t offset, size_t bytes) { blob.WillChange(offset, bytes); });
   // The allocator's size classes grow geometrically, so an exact size makes appending cheap enough.
-  if (size > patch.old_size()) blob.Resize(size, /*exact=*/true);
+  if (size > patch.old_size()) blob.Resize(size);
   patch.ApplyInPlace(blob.mutable_data());
-  if (size < patch.old_size()) blob.Resize(size, /*exact=*/true);
+  if (size < patch.old_size()) blob.Resize(size);
   edit.AddBytes(static_cast<int64_t>(blob.memory_bytes()) - before);
 }
 

@@ -47,8 +47,7 @@ void PutInt(Edit& edit, int64_t value, int64_t expire_at_ms) {
 }
 
 // Replaces the value with a raw string of `size` bytes, which `fill` writes.
-void PutFilled(Edit& edit, size_t size, bool exact, int64_t expire_at_ms,
-               FunctionRef<void(char*)> fill) {
+void PutFilled(Edit& edit, size_t size, int64_t expire_at_ms, FunctionRef<void(char*)> fill) {
   Object::Shape shape{.type = Type::kString,
                       .encoding = size <= kInlineValueMax ? kStringInline : kStringBlob,
                       .raw = true,
@@ -61,7 +60,7 @@ void PutFilled(Edit& edit, size_t size, bool exact, int64_t expire_at_ms,
     return;
   }
   auto* blob = new Blob(edit.home());
-  blob->Resize(size, exact);
+  blob->Resize(size);
   fill(blob->mutable_data());
   edit.PutBody(shape, blob);
 }
@@ -70,7 +69,7 @@ void PutFilled(Edit& edit, size_t size, bool exact, int64_t expire_at_ms,
 void PutRaw(Edit& edit, std::string_view head, size_t zeros, std::string_view bytes,
             int64_t expire_at_ms) {
   const size_t size = head.size() + zeros + bytes.size();
-  PutFilled(edit, size, /*exact=*/head.empty(), expire_at_ms, [&](char* to) {
+  PutFilled(edit, size, expire_at_ms, [&](char* to) {
     to = std::copy(head.begin(), head.end(), to);
     std::memset(to, 0, zeros);
     std::copy(bytes.begin(), bytes.end(), to + zeros);
@@ -88,7 +87,7 @@ size_t Overwrite(Edit& edit, size_t offset, std::string_view bytes) {
     Blob& blob = WritableBlob(edit);
     const auto before = static_cast<int64_t>(blob.memory_bytes());
     blob.WillChange(offset, bytes.size());
-    blob.Resize(size, /*exact=*/false);
+    blob.Resize(size);
     std::memset(blob.mutable_data() + offset - zeros, 0, zeros);
     std::memcpy(blob.mutable_data() + offset, bytes.data(), bytes.size());
     edit.AddBytes(static_cast<int64_t>(blob.memory_bytes()) - before);
@@ -191,7 +190,7 @@ size_t StringSetRange(Db& db, std::string_view key, size_t offset, std::string_v
 void StringBuild(Db& db, std::string_view key, size_t size, int64_t expire_at_ms,
                  FunctionRef<void(char*)> fill) {
   Edit edit(db, key);
-  PutFilled(edit, size, /*exact=*/true, expire_at_ms, fill);
+  PutFilled(edit, size, expire_at_ms, fill);
 }
 
 char* StringOpen(Db& db, std::string_view key, size_t offset, size_t size) {

@@ -15,7 +15,7 @@ class GrowthTest : public CommandTest {
     return GrowthOf(*CommandTable::Get().Find(args), args, with_keys ? &db : nullptr);
   }
   // Runs the command and compares the added memory with both estimates.
-  void Check(const std::vector<std::string>& words, int64_t ahead = 0) {
+  void Check(const std::vector<std::string>& words) {
     const uint64_t by_keys = Growth(words, true);
     const uint64_t by_arguments = Growth(words, false);
     const auto before = static_cast<int64_t>(keyspace().memory_bytes());
@@ -23,7 +23,7 @@ class GrowthTest : public CommandTest {
     const int64_t added = static_cast<int64_t>(keyspace().memory_bytes()) - before;
     // Hash tables and large strings grow in steps, so allow some slack.
     constexpr int64_t kSlack = 300 << 10;
-    EXPECT_LE(added, static_cast<int64_t>(by_keys) + kSlack + ahead) << words[0];
+    EXPECT_LE(added, static_cast<int64_t>(by_keys) + kSlack) << words[0];
     EXPECT_LE(by_keys, by_arguments) << words[0];
   }
 };
@@ -33,7 +33,7 @@ TEST_F(GrowthTest, IsNeverTooLow) {
   Check({"set", "a", large});
   Check({"setrange", "b", "5000000", "x"});
   Check({"setrange", "b", "9000000", "x"});
-  Check({"append", "a", large}, 2 << 20);  // Spare capacity is not counted.
+  Check({"append", "a", large});
   Check({"setbit", "a", "99999999", "1"});
   Check({"bitfield", "f", "set", "u8", "#8000000", "1"});
   Check({"bitop", "or", "o", "a", "b"});
