@@ -53,6 +53,7 @@ uint64_t Uploads::Append(const Piece& piece, int64_t now_ms) {
   const int home = HomeOf(piece.id);
   Stripe& stripe = stripes_[static_cast<size_t>(home)];
   auto found = stripe.find(piece.id);
+  if (found != stripe.end() && piece.bytes.empty()) found->second.touched_ms = now_ms;
   const uint64_t held = found == stripe.end() ? 0 : found->second.blob->size();
   const uint64_t size = found == stripe.end() ? piece.size : found->second.size;
   if (piece.offset != held || piece.size != size || piece.bytes.empty() || size > UINT32_MAX ||

@@ -40,7 +40,8 @@ class Uploads {
     std::string_view bytes;
   };
   // Appends a piece, and returns how many bytes the upload has received so far. Ignores a piece
-  // whose offset differs from the number of bytes already received, so resending is safe.
+  // whose offset differs from the number of bytes already received, so resending is safe. An empty
+  // piece only keeps an existing upload from being abandoned.
   uint64_t Append(const Piece& piece, int64_t now_ms);
   // Returns false if there is no such upload.
   bool Drop(std::string_view id);

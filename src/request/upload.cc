@@ -155,7 +155,7 @@ std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, comma
 namespace {
 
 constexpr size_t kPieceBytes = size_t{256} << 10;
-constexpr size_t kOpeningBytes = 1;  // An empty piece would be ignored.
+constexpr size_t kOpeningBytes = 1;  // An empty piece opens no upload.
 constexpr int kPiecesInFlightMax = 4;
 // The maximum number of retries per upload. Retries are needed because a leader change can lose
 // pieces.
@@ -236,8 +236,9 @@ void Upload::Propose(const Piece& piece) {
                 {argument.id, std::to_string(argument.bytes.size()), std::to_string(begin)});
     call.emplace_back(argument.bytes.substr(begin, end - begin));
   };
-  if (opens_all_ && piece.begin == 0) {
-    for (size_t i = 1; i < args_.arguments.size(); ++i) add(args_.arguments[i], 0, kOpeningBytes);
+  // The first piece opens the other uploads, and the later ones keep them alive.
+  for (size_t i = 0; opens_all_ && i < args_.arguments.size(); ++i) {
+    if (i != piece.argument) add(args_.arguments[i], 0, piece.begin == 0 ? kOpeningBytes : 0);
   }
   add(args_.arguments[piece.argument], piece.begin, piece.end);
   InternalWrite::ProposeBulk(node_, batch_.priority(), piece.growth, std::move(call),

@@ -34,9 +34,9 @@ class Store {
       EXPECT_EQ(keyspace.uploads().Append({"id", kSize, at, bytes}, kNowMs), at + bytes.size());
     }
   }
-  uint64_t Append(uint64_t offset, std::string_view bytes) {
+  uint64_t Append(uint64_t offset, std::string_view bytes, int64_t now_ms = kNowMs) {
     const StripeLock lock(keyspace, all_, LockMode::kExclusive);
-    return keyspace.uploads().Append({"id", kSize, offset, bytes}, kNowMs);
+    return keyspace.uploads().Append({"id", kSize, offset, bytes}, now_ms);
   }
   // Runs SET with the upload as the value. Returns false if the upload is incomplete.
   bool Set(const std::string& key) {
@@ -146,6 +146,13 @@ TEST(Uploads, AbandonedOnesAreFoundAndDropped) {
     EXPECT_FALSE(store.keyspace.uploads().Drop("id"));
   }
   EXPECT_EQ(store.keyspace.memory_bytes(), before);
+}
+
+TEST(Uploads, EmptyPieceKeepsUploadAlive) {
+  Store store;
+  store.Send(0, kSize);
+  EXPECT_EQ(store.Append(0, "", Store::kNowMs + 1), kSize);
+  EXPECT_TRUE(store.Abandoned(Store::kNowMs + Uploads::kPatienceMs + 1).empty());
 }
 
 TEST(Uploads, StringKeepsLentInputThatItNearlyFills) {
