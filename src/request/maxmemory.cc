@@ -333,14 +333,18 @@ uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth -
 
 // A pass takes this much without asking the account, so small writes never wait for large ones.
 constexpr uint64_t kUnreservedBytesMax = 256 << 10;
+// A write that MayExpand brings the next sample of the pressure forward like this much input.
+constexpr uint64_t kExpansionInputBytes = 2 << 10;
 constexpr auto kRoomWait = std::chrono::milliseconds(5);
 constexpr uint16_t kRoomWaitsMax = 1000;
 
 // Returns true for a write that only stores a few short arguments, which needs no estimate.
-inline bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes) {
+inline bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes,
+                         const memory::Pressure& pressure) {
   return text_bytes <= kSmallValueBytes && args.size() <= kFewArguments &&
          command.Is(commands::kFast | commands::kCheap) && command.spec->excess == nullptr &&
-         !command.Is(commands::kScript | commands::kTransaction);
+         !command.Is(commands::kScript | commands::kTransaction) &&
+         !(MayExpand(command) && pressure.high());
 }
 
 // Returns true if a write of `bytes` should wait for those in flight. Together they leave most of
@@ -386,14 +390,14 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
   const uint64_t text_bytes = request.is_exec() ? batch.session().multi.bytes() : TextBytes(args);
   request.out_of_memory = false;
   using Verdict = memory::Pressure::Verdict;
-  if (const Verdict verdict = pressure_->Admit(text_bytes); verdict != Verdict::kAdmit)
-      [[unlikely]] {
+  const uint64_t weight = text_bytes + (MayExpand(*request.command) ? kExpansionInputBytes : 0);
+  if (const Verdict verdict = pressure_->Admit(weight); verdict != Verdict::kAdmit) [[unlikely]] {
     if (const auto step = WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait))
       return step;
   } else if (limit_bytes() != 0) {
     if (const auto step = ReserveGrowth(batch, request)) return step;
   }
-  if (IsPlainWrite(*request.command, args, text_bytes)) {
+  if (IsPlainWrite(*request.command, args, text_bytes, *pressure_)) {
     batch.pass.room.unapplied += text_bytes;
     return std::nullopt;
   }
@@ -403,10 +407,14 @@ std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
 
 std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
   const Args args = batch.ArgsOf(request);
-  if (IsPlainWrite(*request.command, args, TextBytes(args))) return std::nullopt;
+  if (IsPlainWrite(*request.command, args, TextBytes(args), *pressure_)) return std::nullopt;
   request.lacks_room = false;
   Pass::Room& room = batch.pass.room;
-  WriteEstimate estimate(keyspace_, node_->ReadTime().now_ms, room.unapplied);
+  // While the pressure is low, the free memory covers the expansions of a batch.
+  const bool counts_expansion =
+      pressure_->high() ||
+      (request.is_exec() && batch.session().multi.queue.size() > kMaxBatchRequests);
+  WriteEstimate estimate(keyspace_, node_->ReadTime().now_ms, room.unapplied, counts_expansion);
   const auto add = [&estimate](const QueuedCommands::Queued& queued) {
     return !queued.is_write() || estimate.Add(*queued.command, queued.Args(), queued.db);
   };

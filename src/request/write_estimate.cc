@@ -10,6 +10,7 @@
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/footprint.h"
 #include "commands/core/once_call.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/json/path.h"
@@ -47,10 +48,12 @@ bool SearchesJson(const Command& command, Args args) {
 
 }  // namespace
 
-WriteEstimate::WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes)
+WriteEstimate::WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes,
+                             bool counts_expansion)
     : keyspace_(*keyspace),
       access_{.now_ms = now_ms},
       growth_limit_(static_cast<uint64_t>(commands::Budget(*keyspace).growth_left())),
+      counts_expansion_(counts_expansion),
       unapplied_(unapplied_bytes) {}
 
 uint64_t WriteEstimate::possible_bytes() const {
@@ -83,19 +86,26 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
   const uint64_t growth = grows ? GrowthOf(command, args, nullptr) : 0;
   const bool derives = growth == commands::kUnknownGrowth || SearchesJson(command, args);
   const bool pads = HasPadding(command) && growth > kShortGrowth;
+  const bool expands = counts_expansion_ && MayExpand(command);
   if (!derives && !pads) {
     // RESTORE and JSON decode a value before they store it. The budget ends a larger one early.
     const bool decodes = growth > commands::GrowthOfArgs(args);
     known_ += decodes ? 2 * std::min(growth, growth_limit_ + 32 * text_bytes) : growth;
     unapplied_ = std::max(unapplied_, std::min(growth, known_));
-    return true;
+    if (!expands) return true;
   }
   const keyspace::StripeLock lock(keyspace_, commands::CommandTable::Stripes(command, args),
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return false;
   if (db_index >= keyspace_.databases()) return true;
   const keyspace::Db db(keyspace_, db_index, access_);
-  derives ? AddDerived(command, args, db) : AddExtension(command, args, db);
+  if (expands)
+    CountGrowthOfKey(db, args[1], commands::Footprint::ExpansionMax(db.FindNoTouch(args[1])));
+  if (derives) {
+    AddDerived(command, args, db);
+  } else if (pads) {
+    AddExtension(command, args, db);
+  }
   return true;
 }
 
@@ -109,12 +119,17 @@ void WriteEstimate::AddScript(Args args) {
   (extra == commands::kUnknownGrowth ? possible_ : known_) += std::min(extra, 2 * growth_limit_);
 }
 
-// Several extensions of one string overlap, so only the longest counts.
 void WriteEstimate::AddExtension(const Command& command, Args args, const keyspace::Db& db) {
   const auto bytes = static_cast<uint64_t>(command.spec->excess(command, args, db).growth);
   if (bytes > growth_limit_) return;  // The write will be refused.
   unapplied_ = std::max(unapplied_, bytes);
-  uint64_t& counted = extended_[std::to_string(db.index()).append(" ").append(args[1])];
+  CountGrowthOfKey(db, args[1], bytes);
+}
+
+// Several estimates for one value overlap, so only the largest counts.
+void WriteEstimate::CountGrowthOfKey(const keyspace::Db& db, std::string_view key, uint64_t bytes) {
+  if (bytes == 0) return;
+  uint64_t& counted = extended_[std::to_string(db.index()).append(" ").append(key)];
   known_ += bytes - std::min(bytes, counted);
   counted = std::max(counted, bytes);
 }

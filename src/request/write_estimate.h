@@ -20,8 +20,10 @@ namespace kiwi::request {
 class WriteEstimate {
  public:
   // `unapplied_bytes` is how much earlier writes, which the keyspace does not show yet, may have
-  // added to one value. `keyspace` must outlive the object.
-  WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes);
+  // added to one value. `keyspace` must outlive the object. With `counts_expansion`, the estimate
+  // reads the key of each write that MayExpand its value, and assumes the worst.
+  WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes,
+                bool counts_expansion);
 
   // Adds a write whose arity has been checked. The caller must hold no stripe lock. Returns false
   // if the keys must be read, and this thread must not wait for their locks.
@@ -37,21 +39,30 @@ class WriteEstimate {
  private:
   void AddScript(commands::Args args);
   void AddExtension(const commands::Command& command, commands::Args args, const keyspace::Db& db);
+  void CountGrowthOfKey(const keyspace::Db& db, std::string_view key, uint64_t bytes);
   void AddDerived(const commands::Command& command, commands::Args args, const keyspace::Db& db);
 
   keyspace::Keyspace& keyspace_;
   const keyspace::AccessContext access_;
   const uint64_t growth_limit_;
+  const bool counts_expansion_;
   uint64_t unapplied_;
   uint64_t known_ = 0;
   uint64_t possible_ = 0;
-  std::map<std::string, uint64_t> extended_;  // The size counted for each string that grows.
+  std::map<std::string, uint64_t> extended_;  // The size counted for each value that grows.
 };
 
 // Returns true for a write that adds memory although Redis allows it above maxmemory.
 inline bool GrowsAboveMaxmemory(const commands::Command& command) {
   return command.spec->growth != nullptr && !command.Is(commands::kDenyOom) &&
          !command.Is(commands::Special::kOnce);
+}
+
+// Returns true for a write that may convert or reallocate the value of its first key, and so add
+// kilobytes with short arguments (commands/core/footprint.h).
+inline bool MayExpand(const commands::Command& command) {
+  return (command.spec->key_flags & commands::kKeyRW) != 0 && command.Is(commands::kDenyOom) &&
+         command.spec->keys.first == 1;
 }
 
 // Returns the total length of the arguments.

@@ -16,6 +16,7 @@
 #include "base/numbers.h"
 #include "base/random.h"
 #include "commands/core/args.h"
+#include "commands/core/footprint.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
@@ -230,12 +231,13 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
   }
   has_written_ |= command->Is(kWrite);
   const Observer observer = g_observer.load(std::memory_order_relaxed);
-  if (observer == nullptr) {
+  const uint64_t start = observer == nullptr ? 0 : Ticks::Now();
+  if (command->Is(kWrite) && ctx_.db.access().feature_level >= keyspace::kLevelOfVersion12) {
+    RunMeasured(*command, args, reply);
+  } else {
     Run(*command, args, reply);
-    return true;
   }
-  const uint64_t start = Ticks::Now();
-  Run(*command, args, reply);
+  if (observer == nullptr) return true;
   const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
   observer({*command, args, db_, elapsed_ns, reply.buffer()});
   return true;
@@ -267,6 +269,26 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
                .script = &inner_,
                .budget = &budget()},
               reply);
+}
+
+void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply) {
+  key_positions_.clear();
+  if (!CommandTable::KeyPositions(command, args, &key_positions_)) key_positions_.clear();
+  const auto measure = [&] {
+    const keyspace::Db db(ctx_.keyspace, db_, ctx_.db.access());
+    Footprint footprint;
+    const keyspace::Object* first = nullptr;  // A target is often a source too.
+    for (const int i : key_positions_) {
+      const keyspace::Object* const object = db.FindNoTouch(args[static_cast<size_t>(i)]);
+      if (object != first) footprint.Add(object);
+      if (first == nullptr) first = object;
+    }
+    return footprint;
+  };
+  const Footprint before = measure();
+  const int64_t left = budget().growth_left();
+  Run(command, args, reply);
+  budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
 }
 
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {

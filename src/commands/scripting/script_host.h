@@ -130,6 +130,8 @@ class ScriptHost final : public lua::Host {
     return false;
   }
   void Run(const Command& command, Args args, resp::ReplyWriter& reply);
+  // Runs a write, and charges the budget for the growth that its arguments did not show.
+  void RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply);
   void Select(Args args, resp::ReplyWriter& reply);
   void Time(resp::ReplyWriter& reply);
   void Publish(const Command& command, Args args, resp::ReplyWriter& reply);
@@ -141,6 +143,7 @@ class ScriptHost final : public lua::Host {
   bool has_written_ = false;
   bool uses_reply_ = true;  // The script reads the reply of the running command.
   std::vector<std::string_view> renamed_args_;
+  std::vector<int> key_positions_;  // Scratch space for RunMeasured.
   ScriptRun inner_;  // Passed to handlers, so that they know that a script is the caller.
   ReceiverCounts receivers_;
   int slot_ = kNoSlot;  // In cluster mode, the slot of the keys used so far.
