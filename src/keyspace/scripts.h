@@ -32,12 +32,9 @@ struct ProgramHabits {
   std::atomic<bool> other_keys{false};    // accesses keys that the caller did not declare
   std::atomic<bool> deterministic{true};  // has called only commands that a logged script may call
   std::atomic<bool> slow{true};           // too slow for a net loop, or has not run yet
-  // How much the last applied call increased memory usage, beyond the size of its arguments.
-  // Measured only while maxmemory is set; UINT64_MAX until the first measurement.
+  // A decaying maximum of what applied calls took from their growth budget beyond their arguments.
+  // UINT64_MAX until the first call.
   std::atomic<uint64_t> extra_bytes{UINT64_MAX};
-  // A decaying maximum of what calls took from their growth budget beyond their arguments. Unlike
-  // extra_bytes, it includes values that replace others.
-  std::atomic<uint64_t> stored_bytes{0};
 };
 
 struct StoredProgram {

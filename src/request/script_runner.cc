@@ -293,8 +293,11 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
                                                        std::string_view receivers) const {
   ScriptAdmission admission = AdmissionOf(batch, request);
   admission.receivers = receivers;
-  if (memory_->LogsHeadroom())
+  if (memory_->LogsHeadroom()) {
     admission.headroom = commands::Headroom::Measure(keyspace_->records(), target.program.get());
+    // The scripts of a transaction share one reservation, so none can claim it.
+    if (request.is_exec()) admission.headroom->reserved = 0;
+  }
   return commands::LoggedScriptArgs(
       args, batch.requests.Keep(LoggedScriptName(args, target, batch.session().user(), admission)));
 }

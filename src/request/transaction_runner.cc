@@ -10,6 +10,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/runaways.h"
+#include "commands/scripting/headroom.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/replay_cost.h"
 #include "request/admission.h"
@@ -257,6 +258,9 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
         break;
       case TransactionVerdict::kAfterRunaways:
         reply.Error(commands::kAfterRunaways);
+        break;
+      case TransactionVerdict::kHeadroomUsedUp:
+        reply.Error(commands::kHeadroomUsedUp);
         break;
       case TransactionVerdict::kOverBudget:
         reply.Error(commands::kTransactionOverBudget);

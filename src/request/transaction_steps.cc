@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "commands/scripting/script_call.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/watch.h"
 
@@ -38,7 +39,10 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
   if (AnyWatchFails(keyspace, access, watches)) return TransactionVerdict::kWatchedKeyChanged;
   commands::TransactionEstimate estimate(keyspace, access);
   for (const TransactionStep& step : steps) {
-    if (step.write != nullptr && !estimate.Add(*step.write, step.args, step.db)) {
+    if (step.write == nullptr) continue;
+    if (commands::LacksHeadroom(keyspace.records(), step.args))
+      return TransactionVerdict::kHeadroomUsedUp;
+    if (!estimate.Add(*step.write, step.args, step.db)) {
       return commands::Budget::ForEntry(keyspace, access).reduced()
                  ? TransactionVerdict::kAfterRunaways
                  : TransactionVerdict::kOverBudget;

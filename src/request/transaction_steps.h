@@ -28,7 +28,13 @@ struct TransactionStep {
   int64_t db = 0;
 };
 
-enum class TransactionVerdict : uint8_t { kRun, kWatchedKeyChanged, kOverBudget, kAfterRunaways };
+enum class TransactionVerdict : uint8_t {
+  kRun,
+  kWatchedKeyChanged,
+  kOverBudget,
+  kAfterRunaways,
+  kHeadroomUsedUp
+};
 
 // Decides whether the transaction runs. The decision depends only on its log record and the keys.
 TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,

@@ -12,6 +12,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/footprint.h"
 #include "commands/core/once_call.h"
+#include "commands/scripting/headroom.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/type.h"
@@ -61,8 +62,11 @@ uint64_t WriteEstimate::possible_bytes() const {
   // Few writes take all that they may, so a guess must not crowd out other requests.
   static const uint64_t share_min = memory::LimitBytes() / 32;
   const uint64_t bytes = std::min(possible_, 2 * growth_limit_);
-  if (bytes <= share_min) return bytes;
-  return std::clamp(memory::Account::OfProcess().Capacity() / 4, share_min, bytes);
+  // A script holds its values in the Lua heap too.
+  const uint64_t scripts =
+      commands::Headroom::ReservationFor(2 * std::min(by_scripts_, growth_limit_));
+  if (bytes <= share_min) return scripts + bytes;
+  return scripts + std::clamp(memory::Account::OfProcess().Capacity() / 4, share_min, bytes);
 }
 
 bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
@@ -109,14 +113,12 @@ bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
   return true;
 }
 
-// Expects a script to add as much as its last call did.
+// Expects a script to add as much as its recent calls did.
 void WriteEstimate::AddScript(Args args) {
   if (keyspace_.Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
   const auto program = commands::FindScript(args, keyspace_.scripts()).program;
   if (program == nullptr) return;
-  const keyspace::ProgramHabits& habits = *program->habits;
-  const uint64_t extra = std::max<uint64_t>(habits.extra_bytes, habits.stored_bytes);
-  (extra == commands::kUnknownGrowth ? possible_ : known_) += std::min(extra, 2 * growth_limit_);
+  by_scripts_ += std::min(program->habits->extra_bytes.load(), growth_limit_);
 }
 
 void WriteEstimate::AddExtension(const Command& command, Args args, const keyspace::Db& db) {

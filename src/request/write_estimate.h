@@ -49,6 +49,7 @@ class WriteEstimate {
   uint64_t unapplied_;
   uint64_t known_ = 0;
   uint64_t possible_ = 0;
+  uint64_t by_scripts_ = 0;
   std::map<std::string, uint64_t> extended_;  // The size counted for each value that grows.
 };
 

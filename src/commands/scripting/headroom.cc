@@ -1,7 +1,6 @@
 #include "commands/scripting/headroom.h"
 
 #include <algorithm>
-#include <bit>
 #include <string>
 #include <utility>
 
@@ -29,25 +28,25 @@ uint64_t ReadOverruns(const keyspace::Records& records) {
 Headroom Headroom::Measure(const keyspace::Records& records,
                            const keyspace::StoredProgram* program) {
   const uint64_t seen = ReadOverruns(records);  // First, so that the free memory reflects them.
+  const uint64_t expected = program != nullptr ? program->habits->extra_bytes.load() : 0;
   return {.free = memory::Account::OfProcess().Capacity(),
-          .reserved = program != nullptr ? program->habits->stored_bytes.load() : 0,
+          .reserved = expected == UINT64_MAX ? 0 : ReservationFor(expected),
           .overruns = seen};
 }
 
-// The growth fits into the free memory, and the heap into the margin that the account leaves. The
-// result is a power of two, because a script is compiled again for each limit of its heap.
-uint64_t Headroom::Allowance() const {
-  return std::bit_floor(std::max(kAllowanceBytesMin, free / 4 * 3));
+uint64_t Headroom::ReservationFor(uint64_t bytes) {
+  return bytes == 0 ? 0 : std::min(bytes, memory::Account::OfProcess().Capacity() / 4);
 }
 
-// The counter has the budget's logical bytes, and small values take several times as much memory.
+// The growth fits into the free memory, and the heap into the margin that the account leaves.
+uint64_t Headroom::Allowance() const { return std::max(kAllowanceBytesMin, free / 4 * 3); }
+
+// Other scripts may take the quarter that the allowance leaves.
 bool Headroom::IsUsedUp(const keyspace::Records& records) const {
-  return ReadOverruns(records) > overruns + std::max(kAllowanceBytesMin, free) / 8;
+  return ReadOverruns(records) > overruns + Allowance() / 3;
 }
 
-void Headroom::Settle(uint64_t bytes, keyspace::Records& records,
-                      keyspace::ProgramHabits& habits) const {
-  habits.stored_bytes = std::max(bytes, habits.stored_bytes / 8 * 7);
+void Headroom::Settle(uint64_t bytes, keyspace::Records& records) const {
   if (bytes <= reserved + kIgnoredOverrunBytesMax) return;
   // Passing the bytes through the account brings its next sample forward.
   memory::Reservation(memory::Use::kWrites).Resize(bytes - reserved);

@@ -1,6 +1,7 @@
 #include "commands/scripting/script_call.h"
 
 #include <algorithm>
+#include <bit>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -254,38 +255,6 @@ bool FindScriptKeys(Args args, std::vector<int>* positions) {
 
 // --- the call ---
 
-// Measures how much memory an applied script adds beyond the size of its arguments, and stores the
-// result in ProgramHabits::extra_bytes.
-class GrowthMeter {
- public:
-  GrowthMeter(const Context& ctx, keyspace::ProgramHabits* habits) : ctx_(ctx), habits_(habits) {
-    if (ctx.session == nullptr &&
-        (ctx.keyspace.Get(&keyspace::KeyspaceOptions::maxmemory) != 0 ||
-         ctx.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0))
-      expected_bytes_ = ctx.keyspace.memory_bytes() + GrowthOfArgs(ctx.args.subspan(1));
-  }
-  ~GrowthMeter() {
-    if (expected_bytes_ == 0) return;
-    const uint64_t bytes = std::max(ctx_.keyspace.memory_bytes(), expected_bytes_);
-    // One modest call does not make a greedy script harmless.
-    constexpr uint64_t kGreedyBytes = 1 << 20;
-    const uint64_t last = habits_->extra_bytes.load(std::memory_order_relaxed);
-    const uint64_t remembered = last > kGreedyBytes && last != kUnknownGrowth ? last - last / 8 : 0;
-    habits_->extra_bytes.store(std::max(bytes - expected_bytes_, remembered),
-                               std::memory_order_relaxed);
-  }
-  GrowthMeter(const GrowthMeter&) = delete;
-  GrowthMeter& operator=(const GrowthMeter&) = delete;
-
-  // Keeps the last measurement, because a refused call says nothing about the next one.
-  void Discard() { expected_bytes_ = 0; }
-
- private:
-  const Context& ctx_;
-  keyspace::ProgramHabits* const habits_;
-  uint64_t expected_bytes_ = 0;
-};
-
 // Adds the outcome of an applied script (stopped, failed or succeeded) to the keyspace checksum,
 // which nodes compare to detect divergence. The script's reply starts at `reply_begin`.
 void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
@@ -298,6 +267,7 @@ void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
 std::string_view BusyError(const Context& ctx, const ScriptAdmission& admission) {
   const keyspace::Records& records = ctx.keyspace.records();
   if (FollowsRunaways(records, ctx.db.access())) return kAfterRunaways;
+  if (ctx.budget != nullptr) return {};  // A transaction checks LacksHeadroom before it starts.
   return admission.headroom && admission.headroom->IsUsedUp(records) ? kHeadroomUsedUp : "";
 }
 
@@ -348,20 +318,34 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
   return result.stop == lua::Stop::kBudget && work < limit;
 }
 
-// Runs a logged program with a heap and a growth budget that fit into `room`.
-void RunWithin(const Headroom& room, Context& ctx, const ScriptTarget& target, size_t key_count,
-               ScriptHost& host) {
+// Runs a logged program within its headroom, if it has one, and records its growth. The reduced
+// budget also holds for the rest of a transaction, whose scripts have all seen the same free
+// memory.
+void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count,
+                      const ScriptAdmission& admission, ScriptHost& host) {
   Budget& budget = host.budget();
-  const int64_t left = std::max<int64_t>(budget.growth_left(), 0);
-  const auto allowed =
-      static_cast<int64_t>(std::min(static_cast<uint64_t>(left), room.reserved + room.Allowance()));
-  budget.Spend({.growth = left - allowed});
-  RunProgram(ctx, target, key_count, std::min<size_t>(ScriptHeapBytesMax(ctx), room.Allowance()),
-             host);
-  room.Settle(
-      static_cast<uint64_t>(std::clamp<int64_t>(allowed - budget.growth_left(), 0, allowed)),
-      ctx.keyspace.records(), *target.program->habits);
-  budget.Spend({.growth = allowed - left});  // For the rest of a transaction.
+  int64_t allowed = std::max<int64_t>(budget.growth_left(), 0);
+  size_t heap_bytes_max = ScriptHeapBytesMax(ctx);
+  if (admission.headroom) {
+    const uint64_t allowance = admission.headroom->Allowance();
+    allowed = static_cast<int64_t>(std::min(static_cast<uint64_t>(allowed), allowance));
+    budget.Spend({.growth = budget.growth_left() - allowed});
+    // A power of two, because a script is compiled again for each limit of its heap.
+    heap_bytes_max = std::min<size_t>(heap_bytes_max, std::bit_floor(allowance));
+  }
+  const size_t begin = ctx.reply.buffer().size();
+  RunProgram(ctx, target, key_count, heap_bytes_max, host);
+  const auto bytes = static_cast<uint64_t>(std::max<int64_t>(allowed - budget.growth_left(), 0));
+  if (admission.headroom) admission.headroom->Settle(bytes, ctx.keyspace.records());
+
+  // A refused call says nothing about the next one.
+  if (admission.out_of_memory &&
+      std::string_view(ctx.reply.buffer()).substr(begin).starts_with('-'))
+    return;
+  auto& extra_bytes = target.program->habits->extra_bytes;
+  const uint64_t last = extra_bytes.load(std::memory_order_relaxed);
+  extra_bytes.store(last == kUnknownGrowth ? bytes : std::max(bytes, last / 8 * 7),
+                    std::memory_order_relaxed);
 }
 
 void RunScript(Context& ctx) {
@@ -422,16 +406,12 @@ void RunScript(Context& ctx) {
                    .run = ctx.script},
                   watched);
   const size_t begin = ctx.reply.buffer().size();
-  GrowthMeter meter(ctx, target.program->habits.get());
-  if (name.admission.headroom) {
-    RunWithin(*name.admission.headroom, ctx, target, key_count, host);
+  if (applied) {
+    RunLoggedProgram(ctx, target, key_count, name.admission, host);
   } else if (RunProgram(ctx, target, key_count, ScriptHeapBytesMax(ctx), host)) {
     ctx.reply.buffer().resize(begin);
     ctx.script->end = ScriptRun::End::kSlow;
   }
-  if (name.admission.out_of_memory &&
-      std::string_view(ctx.reply.buffer()).substr(begin).starts_with('-'))
-    meter.Discard();
   if (ctx.script != nullptr && ctx.script->end == ScriptRun::End::kAnswered) host.WriteLog();
 }
 
@@ -575,6 +555,12 @@ bool WillNotStart(const Context& ctx, std::string_view logged_name) {
   return ((name.kind == kBySha || name.kind == kByFunction) &&
           LoggedTarget(name, ctx.keyspace.scripts()).program == nullptr) ||
          !BusyError(ctx, name.admission).empty();
+}
+
+bool LacksHeadroom(const keyspace::Records& records, Args args) {
+  LoggedName name;
+  return args[0] == kLoggedScript && ParseLoggedName(args[1], &name) && name.admission.headroom &&
+         name.admission.headroom->IsUsedUp(records);
 }
 
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name) {

@@ -104,6 +104,10 @@ std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& use
 // program is not stored, or because it gets BUSY. Only the applier may call this.
 bool WillNotStart(const Context& ctx, std::string_view logged_name);
 
+// Returns true if the valid logged write `args` is a script whose Headroom is used up. Only the
+// applier may call this.
+bool LacksHeadroom(const keyspace::Records& records, Args args);
+
 // Extracts the script text, SHA-1 or function name from `logged_name` (see LoggedScriptName).
 // Returns "" if `logged_name` is malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
