@@ -243,6 +243,16 @@ def contained_node():
             yield node
 
 
+def fill(node, client, free_megabytes, chance):
+    """Stores strings of 128 KB up to `free_megabytes` below the point at which writes stop. Returns their keys."""
+    count = 0
+    while client.command("SET", count, chance.randbytes(MB // 8)) == "OK":
+        count += 1
+    client.command("DEL", *range(8 * free_megabytes))
+    insist(node, [call("SET served 1")])
+    return range(8 * free_megabytes, count)
+
+
 # Holds ARGV[1] megabytes in its heap, and stores them.
 GREEDY = """local held = {}
     for i = 1, 10 * ARGV[1] do held[i] = string.rep('x', 1e5 + i) redis.call('RPUSH', KEYS[1], held[i]) end
@@ -253,15 +263,11 @@ GREEDY = """local held = {}
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("clients, free_megabytes", [(CLIENTS, 80), (1, 4)])
 def test_modest_scripts_turn_greedy(clients, free_megabytes, chance):
-    """`free_megabytes` are left below the point at which writes stop. The scripts differ, so none predicts another."""
+    """The scripts differ, so none predicts another."""
     scripts = [f"local {'a' * (1 + i)} {GREEDY}" for i in range(clients)]
     with contained_node() as node, node.client() as client:
         insist(node, [call("EVAL", script, 1, "k", 0) for script in scripts * 3])
-        count = 0
-        while client.command("SET", count, chance.randbytes(MB // 8)) == "OK":
-            count += 1
-        client.command("DEL", *range(8 * free_megabytes))
-        insist(node, [call("SET served 1")])
+        fill(node, client, free_megabytes, chance)
         send_all(node, [[call("EVAL", script, 1, f"k{i}", 15)] for i, script in enumerate(scripts)], False)
         assert client.command("KEYS", "k*"), "no script has run"
 
@@ -272,5 +278,25 @@ def test_a_pipeline_of_scripts_that_create_many_small_streams():
     script = "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1] .. i, '*', 'a', 'b') end"
     with contained_node() as node, node.client() as client:
         insist(node, [call("EVAL", script, 1, "modest", 1)] * 3)
-        replies = client.pipeline([("EVAL", script, 1, f"{i}:", 50_000) for i in range(30)])
-        assert replies[0] is None and replies[-1].startswith(("BUSY", "OOM"))
+        replies = client.pipeline([("EVAL", script, 1, f"{i}:", 25_000) for i in range(30)])
+        assert replies[0] is None and replies[-1].startswith(("BUSY", "OOM", "ERR Script exceeded"))
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
+@pytest.mark.parametrize("command", ["APPEND", "SADD"])
+def test_short_writes_expand_many_values(command, mode, chance):
+    sets = [f"set{i}" for i in range(5000)]
+    with contained_node() as node, node.client() as client:
+        client.pipeline([("SADD", "set", *range(512))] + [("COPY", "set", key) for key in sets])
+        strings = fill(node, client, 4, chance)
+        keys = sets if command == "SADD" else strings
+        calls = [call(command, key, "x") for key in keys]
+        if mode == "in a script":
+            calls = [call("EVAL", "for i = 2, #ARGV do redis.call(ARGV[1], ARGV[i], 'x') end", 0, command, *keys)]
+        elif mode == "in MULTI":
+            calls = [call("MULTI"), *calls, call("EXEC")]
+        count = CLIENTS if mode == MODES[-1] else 1
+        send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
+        assert client.command("DEL", "set") == 1

@@ -1,6 +1,7 @@
 """Writes and scripts keep to the free memory of their node, also without maxmemory."""
 import pytest
 
+from testing.cluster import STEADY, wait_equal
 from testing.resp import encode, error_of, info, ok
 from testing.wait import wait_until
 
@@ -57,3 +58,69 @@ def test_json_arithmetic_is_refused_above_maxmemory(client):
 def test_a_large_string_keeps_its_bytes_when_it_moves(client, chance):
     parts = [chance.randbytes(size) for size in (5 * MB + 1, 4 * MB)]
     assert client.pipeline([("APPEND", "key", part) for part in parts] + [("GET", "key")])[-1] == b"".join(parts)
+
+
+# A script may store 6 MB, and does not start after others have unexpectedly stored 2 MB.
+NEARLY_FULL = {ACCOUNT: 8 * MB, "storage.apply-growth-limit": "16mb"}
+REFILL = """redis.call('DEL', 'list') for i = 1, ARGV[1] do redis.call('RPUSH', 'list', string.rep('x', 1e5)) end
+    return redis.call('INCR', 'runs')"""
+
+
+@pytest.mark.parametrize("head", ["", "#!lua\n"])
+def test_a_script_is_not_refused_for_its_past(start_node, head):
+    client = start_node(NEARLY_FULL | {ACCOUNT: 0}).client()
+    assert client.command("EVAL", head + REFILL, 0, 100) == 1
+    ok(client.command("CONFIG", "SET", ACCOUNT, 2 * MB))
+    modest = ("EVAL", head + REFILL, 0, 0)
+    assert client.command(*modest) == 2
+    assert client.pipeline([("MULTI",), *[modest] * 5, ("EXEC",)])[-1] == [3, 4, 5, 6, 7]
+
+
+def test_all_nodes_and_a_replay_agree_on_the_headroom(start_cluster):
+    cluster = start_cluster(NEARLY_FULL | STEADY)
+    cluster.wait_serving()
+    follower = cluster.followers()[0]
+    client, other = follower.client(), follower.client()
+    modest, greedy = ("EVAL", REFILL, 0, 0), ("EVAL", REFILL, 0, 40)
+    *replies, last = client.pipeline([("MULTI",), greedy, modest, greedy, ("EXEC",)])[-1]
+    assert replies == [1, 2] and "exceeded the limit" in error_of(last), "the scripts share one allowance"
+
+    def is_refused():
+        runs = client.pipeline([modest] * 50)[-1]  # The node forgets the greedy calls.
+        client.pipeline([("MULTI",), ("INCR", "runs"), modest])
+        other.send(encode(*greedy))
+        reply = client.command("EXEC")
+        ok(other.read())
+        if isinstance(reply, list):
+            assert reply[1] == reply[0] + 1
+            return False
+        assert error_of(reply).startswith("BUSY") and client.command("INCR", "runs") == runs + 2
+        return True
+    wait_until("a transaction is admitted before the greedy script has run", is_refused)
+    wait_equal(cluster.servers)
+    follower.kill()
+    follower.start()
+    wait_equal(cluster.servers)
+
+
+@pytest.mark.parametrize("level", [2, 3])
+def test_a_script_pays_for_what_its_short_writes_allocate(start_node, level):
+    client = start_node({"storage.apply-growth-limit": MB, "raft.feature-level-max": level}).client()
+    for count, first, write in [(200, ("SADD", *range(512)), ("SADD", "x")),
+                                (200, ("ZADD", *range(256)), ("ZADD", 1, "x")),
+                                (700, ("SETRANGE", 8191, "x"), ("APPEND", "x")),
+                                (3000, ("DEL",), ("XADD", "*", "a", "b"))]:
+        client.pipeline([("FLUSHALL",)] + [(first[0], i + 1, *first[1:]) for i in range(count)])
+        reply = client.command("EVAL", "for i = 1, ARGV[1] do redis.call(ARGV[2], i, unpack(ARGV, 3)) end",
+                               0, count, *write)
+        assert reply is None if level == 2 else "exceeded the limit" in error_of(reply), write
+
+
+def test_a_long_transaction_reserves_for_conversions(start_node):
+    client = start_node({ACCOUNT: 4 * MB}).client()
+    client.pipeline([("SADD", 0, *range(512))] + [("COPY", 0, i) for i in range(1, 400)])
+
+    def convert(sets):
+        return client.pipeline([("MULTI",), *[("SADD", i % sets, "x") for i in range(1100)], ("EXEC",)])[-1]
+    assert NO_ROOM in error_of(convert(400))
+    assert sum(convert(10)) == 10
