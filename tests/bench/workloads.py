@@ -135,7 +135,9 @@ def ordinary(mode):
     """Returns the workload of three nodes whose clients send one request at a time, to any node."""
     def phase(title, commands, connections, waits):
         title = f"{mode.capitalize()}: {title}, {connections} connections, against {'WAIT 1' if waits else 'no WAIT'}"
-        return Phase(title, commands, 100_000, seconds=8, waits=waits, spread=True, connections=connections)
+        ratio = {3: 0.7, 48: 0.9}[connections] if (mode, commands) == ("durable", MIXED) else 0
+        return Phase(title, commands, 100_000, seconds=8, waits=waits, spread=True, connections=connections,
+                     ratio=ratio)
     phases = [phase(title, commands, connections, waits)
               for title, commands, waits in (("9 GETs to 1 SET", MIXED, False),
                                              ("SET", SET, False), ("SET", SET, True))
