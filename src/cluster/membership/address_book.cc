@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "cluster/membership/impl.h"
+#include "raft/core/quorum.h"
 #include "raft/identity/view.h"
 #include "raft/node/node.h"
 
@@ -245,7 +246,7 @@ void RemovalDetector::OnRefused(raft::NodeId by) {
     if (!refused_by_.contains(leader)) return;
   }
   // A single refusal is not enough, because that peer may have been restored from old data. Retire
-  // only if most peers refuse, or if this node's own membership confirms the removal.
+  // only if enough peers refuse, or if this node's own membership confirms the removal.
   if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by);
 }
 
@@ -255,6 +256,10 @@ void RemovalDetector::OnAccepted(raft::NodeId by) {
 }
 
 bool RemovalDetector::CountRefusal(raft::NodeId by) {
+  // After a scale-down, only three of the members that this node remembers may still exist. Such a
+  // node has left as a learner, which cannot cost the quorum even if it retires by mistake.
+  constexpr size_t kRefusalsForLearner = 3;
+  const bool votes = raft::IsVoter(node_->membership(), self_);
   const std::vector<raft::PeerAddress> members = addresses_->MemberAddresses();
   MutexLock lock(mu_);
   refused_by_.insert(by);
@@ -265,7 +270,7 @@ bool RemovalDetector::CountRefusal(raft::NodeId by) {
     ++others;
     refusing += refused_by_.count(member.id);
   }
-  return 2 * refusing > others;
+  return 2 * refusing > others || (!votes && refusing >= kRefusalsForLearner);
 }
 
 void RemovalDetector::Retire(raft::NodeId told_by) {

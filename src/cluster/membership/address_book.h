@@ -128,7 +128,7 @@ class RemovalDetector {
 
  private:
   void OnRemovalNotice(raft::NodeId from, const raft::Membership& now) KIWI_EXCLUDES(mu_);
-  // Records the refusal, and returns true if most of the other members have refused this node.
+  // Records the refusal, and returns true if enough of the other members have refused this node.
   bool CountRefusal(raft::NodeId by) KIWI_EXCLUDES(mu_);
   void Retire(raft::NodeId told_by);
 

@@ -118,6 +118,11 @@ def test_a_scale_down_with_a_restart_keeps_the_quorum(start_set, mode, size):
     nodes.settle(3)
     nodes.check(3)
 
+    # With a disk, this node remembers members that no longer exist.
+    nodes.resize(4)
+    nodes.start(3)
+    nodes.settle(4)
+
 
 @pytest.mark.slow
 @BOTH_MODES
