@@ -15,7 +15,7 @@ import time
 from testing.resp import Client, RespError
 
 WRITERS = 3
-WRITES_PER_CONNECTION = 20
+WRITES_PER_CONNECTION = 10  # A connection ends well within the preStop delay of its pod.
 
 
 class Session(contextlib.ExitStack):

@@ -4,7 +4,7 @@
 {{- /* Cluster clients follow redirects to the names of pods. So the pod that restarted last must not take over while
 DNS may still give them its old address. Unlike minReadySeconds, a delay of the stop also holds for a drain. */ -}}
 {{- $redirects := and (gt (int .Values.replicas) 1) (contains "cluster-enabled yes" (include "kiwi.conf" .)) -}}
-{{- $delay := ternary 30 3 $redirects -}}
+{{- $delay := ternary 30 5 $redirects -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.shardName" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
