@@ -245,10 +245,14 @@ cat $record
 kiwi-ctl --timeout=600 create --record=$record $(pods 1)
 {{- end }}
 {{- if gt (int .Values.shards) 1 }}
-# Pods may be starting or restarting.
+answer() { for pod; do timeout 2 bash -c "</dev/tcp/${pod%:*}/6379" 2>/dev/null || return; done; }
+# Pods may be starting or restarting. Nodes can find each other before DNS has their names, but redirected clients cannot.
+# So wait for the names, though not forever: a pod of an older shard may be down.
 for ordinal in $(seq 2 {{ int .Values.shards }}); do
   for attempt in $(seq 100); do
-    kiwi-ctl shard add --no-rebalance $(pods "$ordinal") && continue 2
+    if [ "$attempt" -gt 40 ] || answer $(pods "$ordinal"); then
+      kiwi-ctl shard add --no-rebalance $(pods "$ordinal") && continue 2
+    fi
     sleep 3
   done
   exit 1
