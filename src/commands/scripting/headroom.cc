@@ -6,12 +6,12 @@
 
 #include "base/coding.h"
 #include "base/memory_account.h"
+#include "base/memory_usage.h"
 
 namespace kiwi::commands {
 namespace {
 
 constexpr std::string_view kOverrunsRecord = "script-overruns";
-constexpr uint64_t kAllowanceBytesMin = 4 << 20;
 // Spares ordinary scripts the update of the record.
 constexpr uint64_t kIgnoredOverrunBytesMax = 1 << 10;
 
@@ -23,13 +23,24 @@ uint64_t ReadOverruns(const keyspace::Records& records) {
   return GetFixed(&in, &bytes) ? bytes : 0;
 }
 
+// A stopped script leaves partial writes, so scripts may also use a part of the margin above the
+// account. That part must run out too, because a script that deletes first is never refused.
+uint64_t FreeBytesForScripts() {
+  constexpr uint64_t kFromMarginBytesMax = 6 << 20;
+  constexpr uint64_t kMarginEndPercent = 96;
+  const uint64_t capacity = memory::Account::OfProcess().Capacity();
+  if (capacity >= kFromMarginBytesMax) return capacity;
+  return std::clamp(memory::ReadUsage().BytesBelow(kMarginEndPercent) / 2, capacity,
+                    kFromMarginBytesMax);
+}
+
 }  // namespace
 
 Headroom Headroom::Measure(const keyspace::Records& records,
                            const keyspace::StoredProgram* program) {
   const uint64_t seen = ReadOverruns(records);  // First, so that the free memory reflects them.
   const uint64_t expected = program != nullptr ? program->habits->extra_bytes.load() : 0;
-  return {.free = memory::Account::OfProcess().Capacity(),
+  return {.free = FreeBytesForScripts(),
           .reserved = expected == UINT64_MAX ? 0 : ReservationFor(expected),
           .overruns = seen};
 }
@@ -39,7 +50,7 @@ uint64_t Headroom::ReservationFor(uint64_t bytes) {
 }
 
 // The growth fits into the free memory, and the heap into the margin that the account leaves.
-uint64_t Headroom::Allowance() const { return std::max(kAllowanceBytesMin, free / 4 * 3); }
+uint64_t Headroom::Allowance() const { return free / 4 * 3; }
 
 // Other scripts may take the quarter that the allowance leaves.
 bool Headroom::IsUsedUp(const keyspace::Records& records) const {

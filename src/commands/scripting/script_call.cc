@@ -327,11 +327,13 @@ void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count
   int64_t allowed = std::max<int64_t>(budget.growth_left(), 0);
   size_t heap_bytes_max = ScriptHeapBytesMax(ctx);
   if (admission.headroom) {
+    constexpr uint64_t kHeapBytesMin = 4 << 20;  // Lets a script delete on a full node.
     const uint64_t allowance = admission.headroom->Allowance();
     allowed = static_cast<int64_t>(std::min(static_cast<uint64_t>(allowed), allowance));
     budget.Spend({.growth = budget.growth_left() - allowed});
     // A power of two, because a script is compiled again for each limit of its heap.
-    heap_bytes_max = std::min<size_t>(heap_bytes_max, std::bit_floor(allowance));
+    heap_bytes_max =
+        std::min<size_t>(heap_bytes_max, std::bit_floor(std::max(allowance, kHeapBytesMin)));
   }
   const size_t begin = ctx.reply.buffer().size();
   RunProgram(ctx, target, key_count, heap_bytes_max, host);

@@ -177,7 +177,11 @@ bool ScriptHost::Call(Args args, int resp_version, bool uses_reply, std::string*
   resp::ReplyMemory memory;
   const bool logged = ctx_.session == nullptr;
   resp::ReplyWriter reply(reply_bytes, resp_version, logged ? nullptr : &memory);
-  reply.set_limit(std::min(static_cast<size_t>(left.growth_left()), lua::Heap::kBytes));
+  // A script whose headroom allows no growth can still read and delete.
+  constexpr size_t kReplyBytesMin = 512 << 10;
+  reply.set_limit(std::clamp<size_t>(static_cast<size_t>(left.growth_left()),
+                                     options_.admission.headroom ? kReplyBytesMin : 0,
+                                     lua::Heap::kBytes));
   const bool goes_on = CheckAndRun(args, reply);
   if (reply.refused()) reply.ReplaceRefused(0);
   if (left.overdrawn() || reply.overflowed()) left.Exhaust();

@@ -9,6 +9,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -163,7 +164,9 @@ SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string
   const bool created = group.FindConsumer(name) == nullptr;
   if (created) {
     ReportEvents(ctx, {'t', "xgroup-createconsumer"});
-    Spend(ctx.budget, {.growth = ElementGrowth(name.size())});
+    constexpr int64_t kConsumerBytes = 384;  // Includes the start of its pending list.
+    const bool pays_all = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12;
+    Spend(ctx.budget, {.growth = ElementGrowth(name.size()) + (pays_all ? kConsumerBytes : 0)});
   }
   return {group.SeeConsumer(name, ctx.now_ms()), created};
 }

@@ -300,3 +300,17 @@ def test_short_writes_expand_many_values(command, mode, chance):
         count = CLIENTS if mode == MODES[-1] else 1
         send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
         assert client.command("DEL", "set") == 1
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("write", ["'XREADGROUP', 'GROUP', 'g', KEYS[1] .. i, 'STREAMS', 's', '>'",
+                                   "'RPUSH', KEYS[1], string.rep('x', 1000)"], ids=["consumers", "elements"])
+def test_scripts_that_are_never_refused_stop_growing(write, chance):
+    script = f"local n = redis.call('DEL', KEYS[1]) for i = 1, ARGV[1] do redis.call({write}) end return n"
+    with contained_node() as node, node.client() as client:
+        ok(client.command("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"))
+        fill(node, client, 4, chance)
+        for i in range(40):
+            client.command("EVAL", script, 1, f"k{i}:", 60_000)
+        assert client.command("EVAL", script, 1, "s", 0) == 1
