@@ -18,6 +18,9 @@ class Footprint {
   void Add(const keyspace::Object* object);
   // Returns the growth since `before` that the write `args` has not paid for with `charged` bytes.
   int64_t UnpaidSince(const Footprint& before, Args args, int64_t charged) const;
+  // Returns the growth of a chunk that outgrows its size class, or 0 if no value has chunks. The
+  // model cannot tell when that happens. Later writes fill the gained space, so charge it once.
+  int64_t chunk_step() const { return structure_ == 0 ? 0 : 512; }
 
   // Returns how much a short write may add to the value beyond its arguments.
   static uint64_t ExpansionMax(const keyspace::Object* object);

@@ -293,6 +293,10 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   const int64_t left = budget().growth_left();
   Run(command, args, reply);
   budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
+  if (!options_.admission.headroom || !command.Is(kDenyOom) || before.chunk_step() == 0) return;
+  const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
+  if (stepped_keys_.insert(Hash64(key, static_cast<uint64_t>(db_))).second)
+    budget().Spend({.growth = before.chunk_step()});
 }
 
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {

@@ -314,3 +314,13 @@ def test_scripts_that_are_never_refused_stop_growing(write, chance):
         for i in range(40):
             client.command("EVAL", script, 1, f"k{i}:", 60_000)
         assert client.command("EVAL", script, 1, "s", 0) == 1
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+def test_a_script_moves_many_chunks_to_the_next_size_class(chance):
+    push = "for i = ARGV[1], ARGV[2] do redis.call('RPUSH', 'list' .. i, unpack(ARGV, 3)) end"
+    with contained_node() as node, node.client() as client:
+        insist(node, [call("EVAL", push, 0, i, i + 499, *["x" * 49] * 40) for i in range(0, 60_000, 500)])
+        fill(node, client, 4, chance)
+        assert "exceeded the limit" in client.command("EVAL", push, 0, 0, 60_000, "x" * 60)
