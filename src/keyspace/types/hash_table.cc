@@ -224,7 +224,8 @@ std::unique_ptr<PieceImage> HashTable::Freeze(size_t piece) const {
 
 Body* HashTable::Clone(int home) const {
   auto* clone = new HashTable(home, hash_seed_, expiries_);
-  for (size_t i = 0; i < size_; ++i) clone->Append(NodeAt(i)->Ref());
+  for (size_t i = 0; i < size_; ++i)
+    clone->Append(FieldNode::New(NodeAt(i)->field(), NodeAt(i)->value(), hash_seed_));
   return clone;
 }
 

@@ -310,6 +310,13 @@ size_t LargeList::EraseEqual(std::string_view element, size_t limit, bool from_e
   return erased;
 }
 
+Body* LargeList::Clone(int home) const {
+  auto* const clone = new LargeList(home);
+  for (Place place; !chunks_.AtEnd(place); place = chunks_.Next(place))
+    clone->chunks_.PushBack(chunks_.At(place).Copy());
+  return clone;
+}
+
 // --- checkpoints ---
 
 void LargeList::Save(ValueSink& out) const { SaveChunks(chunks_, out); }

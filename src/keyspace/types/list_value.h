@@ -169,7 +169,7 @@ class LargeList final : public Body {
     return AllocationSize(sizeof(LargeList)) + chunks_.memory_bytes();
   }
   size_t allocation_count() const override { return chunks_.chunk_count(); }
-  Body* Clone(int home) const override { return new LargeList(home, chunks_); }
+  Body* Clone(int home) const override;
   void Defrag(Mover& mover) override { chunks_.Defrag(mover); }
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;

@@ -23,7 +23,7 @@ class StreamBody final : public Body {
   size_t memory_bytes() const override;
   size_t size() const override { return stream.size(); }
   size_t allocation_count() const override;
-  Body* Clone(int home) const override { return new StreamBody(home, stream); }
+  Body* Clone(int home) const override;
   void Defrag(Mover& mover) override { stream.Defrag(mover); }
   void Save(ValueSink& out) const override { stream.Save(out); }
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;

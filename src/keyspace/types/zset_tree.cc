@@ -382,8 +382,8 @@ void ZsetTree::Defrag(Mover& mover) {
 
 Body* ZsetTree::Clone(int home) const {
   auto* clone = new ZsetTree(home, hash_seed_);
-  for (size_t i = 0; i < size_; ++i) clone->Append(NodeAt(i));
-  clone->order_ = order_;
+  for (size_t i = 0; i < size_; ++i) clone->Append(ScoredNode::New(NodeAt(i)->item(), hash_seed_));
+  clone->BuildOrder();
   return clone;
 }
 

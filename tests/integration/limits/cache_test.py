@@ -289,10 +289,10 @@ def waste_memory(start_node, add, remove, size=600):
 
 
 def test_activedefrag_rests_if_it_gains_nothing(start_node):
-    client = waste_memory(start_node, "'ZADD', 'z', i, i .. text", "'ZREM', 'z', i .. text")
+    # The records of IDMP cannot move.
+    client = waste_memory(start_node, "'XADD', i % 10, 'IDMP', i % 1000, i .. text, '*', 'f', 1", "'DEL', i % 10")
     if "jemalloc" not in info(client)["mem_allocator"]:
         pytest.skip("this allocator wastes nothing")
-    client.command("COPY", "z", "copy")  # Shared members cannot move.
     ok(client.command("CONFIG", "SET", "activedefrag", "yes"))
     running = []
     wait_until("it rests", lambda: time.sleep(0.1) or running.append(figure(client, "active_defrag_running"))

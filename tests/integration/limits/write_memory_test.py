@@ -124,3 +124,13 @@ def test_a_long_transaction_reserves_for_conversions(start_node):
         return client.pipeline([("MULTI",), *[("SADD", i % sets, "x") for i in range(1100)], ("EXEC",)])[-1]
     assert NO_ROOM in error_of(convert(400))
     assert sum(convert(10)) == 10
+
+
+@pytest.mark.parametrize("add", [("RPUSH",), ("SADD",), ("ZADD", 1), ("XADD", "*", "field")], ids=lambda add: add[0])
+def test_a_copy_takes_its_memory_at_once(start_node, add):
+    client = start_node({}).client()
+    client.pipeline([(add[0], "source", *add[1:], b"%2000d" % i) for i in range(100)])
+    before = int(info(client, "memory")["used_memory_rss"])
+    assert client.pipeline([("COPY", "source", i) for i in range(200)]) == [1] * 200
+    assert client.command("DUMP", 0) == client.command("DUMP", "source")
+    wait_until("the copies are resident", lambda: int(info(client, "memory")["used_memory_rss"]) > before + 20 * MB)
