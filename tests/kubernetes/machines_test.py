@@ -1,6 +1,7 @@
 """Events that strike the whole Kubernetes cluster. Each test has a durable release and a cache side by side."""
 import concurrent.futures
 import contextlib
+import statistics
 import time
 
 import pytest
@@ -51,7 +52,10 @@ def test_machines_are_drained_one_after_the_other(kubernetes, new_release):
 
 def test_the_machine_of_the_leaders_dies(kubernetes, new_release):
     releases = install_both(new_release, "antiAffinity=required")
-    machine = max(set.intersection(*({pod.machine for pod in release.pods().values()} for release in releases)))
+    shared = set.intersection(*({pod.machine for pod in release.pods().values()} for release in releases))
+    # A rollout begins with kiwi-2. It endangers the quorum only if another pod is the dead one.
+    first = [release.pods()["kiwi-2"].machine for release in releases]
+    machine = min(shared - {kubernetes.machines()[0]}, key=first.count)
     for release in releases:
         move_leader(release, machine)
     with under_load(releases, "crashing a machine, and upgrading meanwhile", planned=False):
@@ -77,15 +81,19 @@ def test_a_dns_cache_hardly_slows_a_rollout(kubernetes, new_release):
             release.settle()
             return time.monotonic() - begin
 
+    def time_rollouts(release):
+        """Kubernetes sometimes waits for minReadySeconds twice, so one sample would not do."""
+        return statistics.median(time_rollout(release) for _ in range(3))
+
     with concurrent.futures.ThreadPoolExecutor() as pool:
         try:
             kubernetes.drive("dns", 0)
             releases = install_both(new_release, "replicas=3")
-            uncached = list(pool.map(time_rollout, releases))
+            uncached = list(pool.map(time_rollouts, releases))
         finally:
             kubernetes.drive("dns", 30)
         for release in releases:
             release.settle()
-        cached = list(pool.map(time_rollout, releases))
+        cached = list(pool.map(time_rollouts, releases))
     print(f"seconds for {list(KINDS)}: {cached} with the DNS cache, {uncached} without")
     assert all(slow <= 1.2 * fast for slow, fast in zip(cached, uncached))
