@@ -44,8 +44,10 @@ namespace {
 
 // The leader probes its disk once proposals have waited this long without a new entry.
 constexpr int64_t kProbeAfterNs = 250'000'000;
-// Minimum interval between handovers for a slow disk, so that the leadership does not flap.
-constexpr int64_t kSlowCooldownNs = 30'000'000'000;
+// Minimum intervals before a node that has handed over for a slow or a full disk does so again.
+// Disks that all stall in turn would otherwise pass the leadership round forever.
+constexpr int64_t kSlowCooldownNs = 600'000'000'000;
+constexpr int64_t kFullCooldownNs = 30'000'000'000;
 // Leaves time for another attempt at a failed transfer.
 constexpr int64_t kRenewTermAfterNs = 3'000'000'000;
 
@@ -178,8 +180,9 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
                                                    .commit_index = core.commit_index(),
                                                    .persisted_index = matches.own_match});
   const bool failed = driver_->storage_failed();
-  const bool cooling_down = left_as_slow_ns_ && now_ns - *left_as_slow_ns_ < kSlowCooldownNs;
-  const bool slow = (verdict == Verdict::kSlow || short_of_space) && !cooling_down;
+  const int64_t since_left_ns = left_as_slow_ns_ ? now_ns - *left_as_slow_ns_ : INT64_MAX;
+  const bool slow = (verdict == Verdict::kSlow && since_left_ns >= kSlowCooldownNs) ||
+                    (short_of_space && since_left_ns >= kFullCooldownNs);
   if ((!failed && !slow && verdict != Verdict::kHung) || matches.best_voter == kNoNode) return;
   // Retry a handover only after a pause, and only to a peer that has stored the whole log, since
   // that shows that the peer's disk works.

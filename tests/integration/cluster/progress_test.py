@@ -88,6 +88,26 @@ def test_a_leader_stays_if_no_other_would_do_better(start_cluster, fault, nodes)
         ok(node.command("FAULT.CLEAR"))
 
 
+@pytest.mark.slow
+def test_a_handover_for_a_slow_disk_is_not_repeated_unless_the_disk_hangs(start_cluster):
+    cluster = start_cluster(PATIENT)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+
+    def await_handover(sync_ms):
+        ok(leader.command("FAULT.INJECT", "slow-disk", sync_ms))
+        wait_until("another node leads", lambda: ok(follower.command("INCR", "n")) and not leader.leads())
+
+    await_handover(250)
+    assert "disk=slow" in leader.log.read_text()
+    ok(cluster.leader(other_than=leader).command("RAFT.TRANSFER_LEADER", leader.id))
+    wait_until("the first node leads again", leader.leads)
+    term = leader.status()["term"]
+    keep_writing(follower, 40)  # Longer than the cooldown of a full disk.
+    assert leader.leads() and leader.status()["term"] == term
+    await_handover(5000)
+    leader.kill()
+
+
 @contextlib.contextmanager
 def cluster_behind(relay_class):
     cluster = Cluster(PATIENT, tls=False)
