@@ -14,8 +14,10 @@ import time
 
 from testing.resp import Client, RespError
 
-WRITERS = 3
-WRITES_PER_CONNECTION = 10  # A connection ends well within the preStop delay of its pod.
+# Three writers reconnect well within the preStop delay of a pod. The fourth keeps its connection until it fails, as a
+# connection pool does.
+POOLED = sys.maxsize
+WRITES_PER_CONNECTION = (10, 10, 10, POOLED)
 
 
 class Session(contextlib.ExitStack):
@@ -62,8 +64,9 @@ class Application:
 
     def start_writing(self, host):
         self._stopping.clear()
-        self._times, self._errors = [[time.monotonic()] for _ in range(WRITERS)], []
-        self._writers = [threading.Thread(target=self._write, args=[host, times], daemon=True) for times in self._times]
+        self._times, self._errors = [[time.monotonic()] for _ in WRITES_PER_CONNECTION], []
+        self._writers = [threading.Thread(target=self._write, args=[host, times, writes], daemon=True)
+                         for times, writes in zip(self._times, WRITES_PER_CONNECTION)]
         for writer in self._writers:
             writer.start()
 
@@ -91,28 +94,34 @@ class Application:
                 return sum(map(len, by_tag.values())) - sum(counts)
         return None
 
-    def _write(self, host, times):
+    def _note_error(self, error):
+        self._errors.append(error)
+        print(time.strftime("%T", time.gmtime()), threading.current_thread().name, error, file=sys.stderr, flush=True)
+
+    def _write(self, host, times, writes_per_connection):
         """A failed write is retried, so that one shard that is down stops the writer."""
         number = next(self._numbers)
         while not self._stopping.is_set():
+            before = len(times)
             try:
                 with Session(self, host, 2) as session:
-                    for _ in range(WRITES_PER_CONNECTION):
+                    for _ in range(writes_per_connection):
                         if self._stopping.wait(0.1) or not self._write_key(session, f"{{{number % 16}}}{number}"):
                             break
                         times.append(time.monotonic())
                         number = next(self._numbers)
             except OSError as error:
-                self._errors.append(f"connection: {error}")
+                closed = writes_per_connection == POOLED and len(times) > before and isinstance(error, ConnectionError)
+                self._note_error("pooled connection closed" if closed else f"connection: {error}")
 
     def _write_key(self, session, key):
         """Reads the last key of any writer, and writes a new one. Returns false after an error reply."""
         read = session.command("EXISTS", self._acknowledged[-1]) if self._acknowledged else 1
         if read == 0:
-            self._errors.append("stale read")
+            self._note_error("stale read")
         reply = read if isinstance(read, RespError) else session.command("SET", key, 1)
         if reply != "OK":
-            self._errors.append(str(reply)[:100])
+            self._note_error(str(reply)[:100])
             return False
         self._acknowledged.append(key)
         return True
