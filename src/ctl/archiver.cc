@@ -41,6 +41,8 @@ namespace {
 constexpr int64_t kBackupPauseMinMs = 1000;
 constexpr int64_t kBackupPauseMaxMs = 600'000;
 constexpr int64_t kOncePollMs = 20;
+// The pause after a wrong password, because the nodes record each failed login.
+constexpr int64_t kLoginPauseMs = 1000;
 
 uint64_t UnsignedField(const Value& map, std::string_view name) {
   uint64_t number = 0;
@@ -52,6 +54,31 @@ template <typename T>
 bool IsReady(const std::future<T>& result) {
   return result.valid() && result.wait_for(std::chrono::seconds(0)) == std::future_status::ready;
 }
+
+// Returns true if the login has failed with a password from a file that is read at each login. The
+// file and the cluster may disagree for as long as a rollout takes, and a restart would not help.
+bool AwaitsPassword(const ArchiverOptions& options, const Status& error) {
+  return !options.once && options.cluster.connect.read_passwords &&
+         error.code() == StatusCode::kInvalidArgument &&
+         error.message().find("WRONGPASS") != std::string_view::npos;
+}
+
+// Lets a lasting error be printed once a minute. Not thread-safe.
+class WarningFilter {
+ public:
+  bool IsDue(const Status& error, int64_t now_ns) {
+    constexpr int64_t kRepeatNs = 60'000'000'000;
+    if (error.message() == message_ && now_ns - printed_ns_ < kRepeatNs) return false;
+    message_ = error.message();
+    printed_ns_ = now_ns;
+    return true;
+  }
+  void Clear() { message_.clear(); }
+
+ private:
+  std::string message_;
+  int64_t printed_ns_ = 0;
+};
 
 // The state that the thread of one shard shares with ClusterArchiver. Thread-safe.
 class ArchivedShard {
@@ -404,7 +431,7 @@ class Archiver {
     if (was_connected && reply.status().code() == StatusCode::kMismatch) return Poll();
     if (!reply.ok()) return RetryOrFail(reply.status());
     if ((*reply)["sharded"].number() != 0) shard_.SetSharded();
-    last_error_.clear();
+    warnings_.Clear();
     refused_since_ns_.reset();
     KIWI_RETURN_IF_ERROR(reporter_.Resume(manifest_, *reply));
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
@@ -462,10 +489,12 @@ class Archiver {
 
   // Returns `error` if it is permanent, and otherwise false, meaning that the caller should retry
   // later. A refusal may pass, while the operator changes a password in two places, or an added
-  // shard receives the ACL users. If it lasts, only a restart can bring other credentials.
+  // shard receives the ACL users. If it lasts, only a password file or a restart can bring other
+  // credentials.
   Result<bool> RetryOrFail(const Status& error) {
     constexpr int64_t kRefusalNsMax = 60'000'000'000;
-    const bool refused = error.code() == StatusCode::kInvalidArgument;
+    const bool awaits_password = AwaitsPassword(options_, error);
+    const bool refused = error.code() == StatusCode::kInvalidArgument && !awaits_password;
     const int64_t now_ns = clock_->MonotonicNs();
     if (!refused) refused_since_ns_.reset();
     if (refused && !refused_since_ns_) refused_since_ns_ = now_ns;
@@ -473,9 +502,11 @@ class Archiver {
         (accepted_ || shard_.added()) && now_ns - refused_since_ns_.value_or(0) < kRefusalNsMax;
     if (options_.once || (refused && !may_pass) || error.code() == StatusCode::kMismatch)
       return error;
-    if (std::exchange(last_error_, error.message()) != error.message())
-      Announce("warning: cannot fetch entries, trying again: " + last_error_,
-               {{"event", "fetch_failed"}, {"error", last_error_}});
+    if (warnings_.IsDue(error, now_ns)) {
+      Announce(fmt::format("warning: cannot fetch entries, trying again: {}", error.message()),
+               {{"event", "fetch_failed"}, {"error", error.message()}});
+    }
+    if (awaits_password) shard_.Sleep(kLoginPauseMs);
     return false;
   }
 
@@ -656,7 +687,7 @@ class Archiver {
   uint64_t connected_index_ = 0;  // The leader's last index at connection time.
   std::string stamp_;        // Identifies the leader's build, feature level and encryption key.
   uint64_t data_bytes_ = 0;  // The memory that the data take in a node.
-  std::string last_error_;
+  WarningFilter warnings_;
   std::optional<int64_t> refused_since_ns_;
 
   std::future<Result<backup::Backup>> backup_;
@@ -747,16 +778,19 @@ class ClusterArchiver {
       if (topology.ok() && topology->sharded()) return Follow(*topology);
       // Continue if SHARD STATUS is refused, because a cluster without shards does not need it.
       const bool answers =
-          topology.ok() || topology.status().code() == StatusCode::kInvalidArgument;
+          topology.ok() || (topology.status().code() == StatusCode::kInvalidArgument &&
+                            !AwaitsPassword(options_, topology.status()));
       const Result<Value> status =
           answers ? ClusterClient(options_.cluster, clock_).Status(false) : topology.status();
       if (status.ok()) {
         cluster_id_ = (*status)["cluster_id"].text;
         return Start(static_cast<shards::ShardId>((*status)["shard"].number()), options_.cluster);
       }
-      if (options_.once || status.status().code() == StatusCode::kInvalidArgument)
-        return status.status();
+      const bool awaits_password = AwaitsPassword(options_, status.status());
+      const bool refused = status.status().code() == StatusCode::kInvalidArgument;
+      if (options_.once || (refused && !awaits_password)) return status.status();
       Warn("cannot fetch entries, trying again", status.status());
+      if (awaits_password) runtime::Pause(kLoginPauseMs * 1ms);
     }
   }
 
@@ -833,7 +867,7 @@ class ClusterArchiver {
           fmt::format("shard {} has been removed; its archive stays in {}", id, followed.dir),
           {{"event", "removed"}, {"shard", id}, {"path", followed.dir}});
     }
-    last_error_.clear();
+    warnings_.Clear();
     return {};
   }
 
@@ -877,11 +911,10 @@ class ClusterArchiver {
     return folder;
   }
 
-  // Prints a warning, unless the previous one had the same cause.
   void Warn(const std::string& what, const Status& why) {
-    if (std::exchange(last_error_, why.message()) == why.message()) return;
-    PrintEvent(fmt::format("warning: {}: {}", what, last_error_),
-               {{"event", "fetch_failed"}, {"error", last_error_}});
+    if (!warnings_.IsDue(why, clock_->MonotonicNs())) return;
+    PrintEvent(fmt::format("warning: {}: {}", what, why.message()),
+               {{"event", "fetch_failed"}, {"error", why.message()}});
   }
 
   const ArchiverOptions& options_;
@@ -889,7 +922,7 @@ class ClusterArchiver {
   std::string cluster_id_;
   bool listed_ = false;  // The cluster has listed its shards.
   bool begun_ = false;   // The threads of the initial shards have been started.
-  std::string last_error_;
+  WarningFilter warnings_;
   std::map<shards::ShardId, Followed> followed_;
 };
 

@@ -189,6 +189,22 @@ def test_a_changed_secret_replaces_only_the_password_of_the_default_user(release
         assert release.pods("archive")[archiver].restarts == count
 
 
+def test_an_archiver_that_restarts_with_a_changed_secret_waits_for_the_servers(release):
+    release.install(ARCHIVE)
+    release.settle()
+    (first,) = release.pods("archive")
+    eventually("a backup is stored", lambda: "stored a backup" in release.api.log(first))
+    change_secret(release, "changed")
+    release.api.kubectl("delete", "pod", first)
+    (archiver,) = eventually("another archiver starts", lambda: release.pods("archive").keys() - {first})
+    eventually("the archiver complains", lambda: "WRONGPASS" in release.api.log(archiver))
+    assert release.command("SET", "meanwhile", 1) == "OK"
+    release.restart()
+    search = ("exec", archiver, "--", "kiwi-ctl", "log", "/backups", "--match=meanwhile")
+    eventually("the archiver follows", lambda: "meanwhile" in release.api.run("kubectl", *search).stdout)
+    assert release.pods("archive")[archiver].restarts == 0
+
+
 def test_a_full_cache_follows_a_lower_memory_limit(release):
     def maxmemory():
         return int(release.command("CONFIG", "GET", "maxmemory")[1])

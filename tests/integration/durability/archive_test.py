@@ -463,6 +463,23 @@ def test_an_archiver_follows_a_change_of_its_password(node, archive, tmp_path):
         wait_until("the write is archived", lambda: "late-job" in ctl("log", archive).stdout, pause=0.1)
 
 
+def test_a_restarted_archiver_waits_until_the_cluster_adopts_its_password_file(node, archive, tmp_path):
+    file = tmp_path / "password"
+    login = ("--user", "archiver", "--password-file", file)
+    file.write_text("first")
+    ok(node.command("ACL", "SETUSER", "archiver", "on", ">first", "+@admin", "+raft.status"))
+    with archiver(node, archive, *login) as said:
+        wait_until("it has a backup", lambda: "stored a backup" in said())
+    file.write_text("second")
+    assert "WRONGPASS" in ctl(*login, "archive", archive, "--once", node=node).stderr
+    assert "WRONGPASS" in ctl("--user", "archiver", "--password", "second", "archive", archive, node=node).stderr
+    with archiver(node, archive, *login) as said:
+        wait_until("it complains", lambda: re.search("trying again: .*WRONGPASS", said()))
+        ok(node.command("SET", "early-job", 1))
+        ok(node.command("ACL", "SETUSER", "archiver", "resetpass", ">second"))
+        wait_until("the write is archived", lambda: said() and "early-job" in ctl("log", archive).stdout, pause=0.1)
+
+
 @pytest.mark.slow
 def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_cluster, archive, tmp_path):
     old, new = new_key(), new_key()
