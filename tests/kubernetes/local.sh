@@ -20,6 +20,7 @@ NODES="1 2 3"
 CONTROLLERS="cpu cpuacct cpuset memory devices freezer blkio pids systemd"
 NAMESPACES=(--net --mount --pid --cgroup --uts --ipc)
 PLANE=10.200.0.254
+CPU_SHARES=16384
 
 die() { echo "local.sh: $*" >&2; exit 1; }
 wait_for() { for _ in $(seq 360); do "$@" &>/dev/null && return; sleep 0.5; done; die "timed out: $*"; }
@@ -215,6 +216,9 @@ END
 plug() {
   (
     enter_new_cgroup "node$1" >/dev/null
+    # A real node has processors of its own. With the default weight, all its pods would get as much time as one
+    # thread of Helm or of the API server, and stall for seconds.
+    echo $CPU_SHARES >"/sys/fs/cgroup/cpu/node$1/cpu.shares"
     exec setsid unshare "${NAMESPACES[@]}" --mount-proc --kill-child "$SELF" _ node "$1"
   ) </dev/null >>"$STATE/logs/node$1.log" 2>&1 &
   echo $! >"$STATE/node$1.pid"
@@ -247,7 +251,7 @@ case ${1:-} in
       enter_new_cgroup "kubernetes-$$" >"$STATE/cgroups"
       echo "${MEMORY:-5G}" >"$(grep /memory/ "$STATE/cgroups")/memory.limit_in_bytes"
       # On a busy machine, the whole cgroup would get as much time as one process.
-      echo 4096 >"$(grep /cpu/ "$STATE/cgroups")/cpu.shares"
+      echo $CPU_SHARES >"$(grep /cpu/ "$STATE/cgroups")/cpu.shares"
       exec env -i PATH="$PATH" HOME="$STATE" STATE="$STATE" \
         setsid unshare "${NAMESPACES[@]}" --mount-proc --kill-child "$SELF" _ plane
     ) </dev/null >"$STATE/logs/plane.log" 2>&1 &
