@@ -125,8 +125,9 @@ class Namespace:
                               capture_output=True, text=True, timeout=900, check=False)
 
     def helm(self, *args):
-        """Returns the CompletedProcess."""
-        return self.run(TOOLS / "helm", *args)
+        """Returns the CompletedProcess. All revisions are kept, so that a test can roll back to the first one."""
+        history = ["--history-max=0"] if args[0] in ("upgrade", "rollback") else []
+        return self.run(TOOLS / "helm", *args, *history)
 
     def kubectl(self, *args, text=""):
         """Asserts that kubectl succeeds with the input `text`, and returns its output."""
