@@ -116,7 +116,8 @@ class NamedValues {
     const Cost replaced = CostOfValue(target_);
     return {.work = kElementWork + result.work + replaced.work,
             .growth = stores_ ? std::max<int64_t>(result.growth - replaced.growth, 0) : 0,
-            .target = target_key_};
+            .target = target_key_,
+            .result_bytes = stores_ ? result.growth : 0};
   }
 
  private:
@@ -140,14 +141,17 @@ Cost ExcessOf(const Command& command, Args args, const Db& db) {
 
 // Charges a call's two estimates to `budget`, passing each through `adjust`, which may lower it.
 // Returns false if the call must be refused. CommandSpec::excess must fit the budget, whereas
-// CommandSpec::cost may overdraw it. If the budget is already overdrawn, the call is refused
-// without computing `cost`, because that computation may itself visit whole values.
+// CommandSpec::cost may overdraw it, as far as Budget::HasRoomFor allows. If the budget is already
+// overdrawn, the call is refused without computing `cost`, because that computation may itself
+// visit whole values.
 bool TakeEstimates(const Command& command, Args args, const Db& db, Budget& budget,
                    FunctionRef<Cost(Cost)> adjust) {
   const CostFunction cost = CostFunctionOf(command);
   if (cost != NoCost && budget.overdrawn()) return false;
   if (!budget.Take(adjust(ExcessOf(command, args, db)))) return false;
-  budget.Spend(adjust(cost(command, args, db)));
+  const Cost proportional = adjust(cost(command, args, db));
+  if (command.Is(kDenyOom) && !budget.HasRoomFor(proportional)) return false;
+  budget.Spend(proportional);
   return true;
 }
 
@@ -178,6 +182,17 @@ bool Budget::Take(const Cost& cost) {
   }
   Spend(cost);
   return true;
+}
+
+void Budget::LimitGrowth(uint64_t bytes) {
+  const auto limit = static_cast<int64_t>(std::min<uint64_t>(bytes, INT64_MAX));
+  growth_left_ = std::clamp<int64_t>(growth_left_, 0, limit);
+  overdraft_bytes_max_ = std::min(overdraft_bytes_max_, limit - growth_left_);
+}
+
+bool Budget::HasRoomFor(const Cost& cost) const {
+  return std::max(cost.growth, cost.result_bytes) - std::max<int64_t>(growth_left_, 0) <=
+         overdraft_bytes_max_;
 }
 
 void Budget::Grant(const Cost& allowance) {

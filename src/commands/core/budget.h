@@ -45,6 +45,7 @@ struct Cost {
   int64_t work = 0;              // In units of about 5 ns, the time of a Lua instruction.
   int64_t growth = 0;            // Bytes of values, whether stored or temporary.
   std::string_view target = {};  // The key that the call replaces or extends.
+  int64_t result_bytes = 0;      // A new value, which is built before the old one is freed.
 };
 
 // The work and memory growth that a command, transaction or script may still use. Not thread-safe.
@@ -70,6 +71,10 @@ class Budget {
   }
   // Subtracts the cost if the budget covers it. Otherwise exhausts the budget and returns false.
   [[nodiscard]] bool Take(const Cost& cost);
+  // Limits all further growth to `bytes`, including the overdraft that HasRoomFor allows.
+  void LimitGrowth(uint64_t bytes);
+  // Returns false if the call's peak memory would exceed the limit from LimitGrowth.
+  bool HasRoomFor(const Cost& cost) const;
   // Raises negative balances to 0, and then adds `allowance`.
   void Grant(const Cost& allowance);
   // Notes the text of a script or library that is called. Returns true if the previous call had an
@@ -83,6 +88,7 @@ class Budget {
  private:
   int64_t work_left_;
   int64_t growth_left_;
+  int64_t overdraft_bytes_max_ = INT64_MAX;
   bool reduced_ = false;
   std::shared_ptr<const std::string> program_;
 };

@@ -324,17 +324,16 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
 void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count,
                       const ScriptAdmission& admission, ScriptHost& host) {
   Budget& budget = host.budget();
-  int64_t allowed = std::max<int64_t>(budget.growth_left(), 0);
   size_t heap_bytes_max = ScriptHeapBytesMax(ctx);
   if (admission.headroom) {
     constexpr uint64_t kHeapBytesMin = 4 << 20;  // Lets a script delete on a full node.
     const uint64_t allowance = admission.headroom->Allowance();
-    allowed = static_cast<int64_t>(std::min(static_cast<uint64_t>(allowed), allowance));
-    budget.Spend({.growth = budget.growth_left() - allowed});
+    budget.LimitGrowth(allowance);
     // A power of two, because a script is compiled again for each limit of its heap.
     heap_bytes_max =
         std::min<size_t>(heap_bytes_max, std::bit_floor(std::max(allowance, kHeapBytesMin)));
   }
+  const int64_t allowed = std::max<int64_t>(budget.growth_left(), 0);
   const size_t begin = ctx.reply.buffer().size();
   RunProgram(ctx, target, key_count, heap_bytes_max, host);
   const auto bytes = static_cast<uint64_t>(std::max<int64_t>(allowed - budget.growth_left(), 0));

@@ -134,3 +134,16 @@ def test_a_copy_takes_its_memory_at_once(start_node, add):
     assert client.pipeline([("COPY", "source", i) for i in range(200)]) == [1] * 200
     assert client.command("DUMP", 0) == client.command("DUMP", "source")
     wait_until("the copies are resident", lambda: int(info(client, "memory")["used_memory_rss"]) > before + 20 * MB)
+
+
+@pytest.mark.parametrize("level", [2, 3])
+def test_a_script_copies_only_what_fits_its_headroom(start_node, level):
+    client = start_node(NEARLY_FULL | {ACCOUNT: 0, "raft.feature-level-max": level}).client()
+    for i in range(100):
+        client.command("SADD", "source", b"%100000d" % i)
+    assert client.command("COPY", "source", "old") == 1
+    ok(client.command("CONFIG", "SET", ACCOUNT, 8 * MB))
+    for call in ("COPY", "source", "a"), ("SUNIONSTORE", "b", "source"), ("COPY", "source", "old", "REPLACE"):
+        reply = client.command("EVAL", "return redis.call(unpack(ARGV))", 0, *call)
+        assert reply in (1, 100) if level == 2 else "exceed" in error_of(reply), call
+    assert client.command("EXISTS", "a", "b") == (2 if level == 2 else 0)
