@@ -5,9 +5,11 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/numbers.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/key_access.h"
 #include "commands/core/runaways.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
@@ -101,7 +103,8 @@ class NamedValues {
       if ((use.flags & kKeyAccess) == 0 && command.Is(kWrite) && !stores_) {
         stores_ = true;
         target_key_ = key;
-        target_ = db.FindNoTouch(key);
+        const Db target_db(db.keyspace(), TargetDatabase(command, args, db), db.access());
+        target_ = target_db.FindNoTouch(key);
       } else {
         sources_.push_back(db.FindNoTouch(key));
       }
@@ -301,6 +304,21 @@ bool Afford(const Command& command, Args args, const Db& db, Budget* budget) {
   return TakeEstimates(command, args, db, *budget, [](Cost cost) { return cost; });
 }
 
+int TargetDatabase(const Command& command, Args args, const Db& db) {
+  const CommandSpec& spec = *command.spec;
+  if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores ||
+      db.access().feature_level < keyspace::kLevelOfVersion12) {
+    return db.index();
+  }
+  std::vector<int> positions;
+  spec.find_databases(args, &positions);
+  int64_t index = 0;
+  const bool valid = !positions.empty() &&
+                     ParseInt64(args[static_cast<size_t>(positions.back())], &index) &&
+                     HasDatabase(db.keyspace(), static_cast<uint64_t>(index));
+  return valid ? static_cast<int>(index) : db.index();
+}
+
 int64_t GrowthOfStoredArgs(const Command& command, Args args, const Db& db) {
   int64_t growth = 0;
   for (const std::string_view arg : args.subspan(1)) growth += ElementGrowth(arg.size());
@@ -331,7 +349,7 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
   // same key overlap. Count only the largest one.
   const bool fits = TakeEstimates(command, args, db, budget_, [&](Cost cost) {
     if (cost.growth == 0) return cost;
-    int64_t& counted = growth_by_target_[{db_index, cost.target}];
+    int64_t& counted = growth_by_target_[{TargetDatabase(command, args, db), cost.target}];
     cost.growth = std::max<int64_t>(cost.growth - counted, 0);
     counted += cost.growth;
     return cost;

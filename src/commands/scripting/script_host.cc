@@ -278,11 +278,14 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
 void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply) {
   key_positions_.clear();
   if (!CommandTable::KeyPositions(command, args, &key_positions_)) key_positions_.clear();
+  const int target_db =
+      TargetDatabase(command, args, keyspace::Db(ctx_.keyspace, db_, ctx_.db.access()));
   const auto measure = [&] {
-    const keyspace::Db db(ctx_.keyspace, db_, ctx_.db.access());
     Footprint footprint;
     const keyspace::Object* first = nullptr;  // A target is often a source too.
     for (const int i : key_positions_) {
+      const keyspace::Db db(ctx_.keyspace, i == key_positions_.back() ? target_db : db_,
+                            ctx_.db.access());
       const keyspace::Object* const object = db.FindNoTouch(args[static_cast<size_t>(i)]);
       if (object != first) footprint.Add(object);
       if (first == nullptr) first = object;
@@ -295,7 +298,7 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
   if (!options_.admission.headroom || !command.Is(kDenyOom) || before.chunk_step() == 0) return;
   const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
-  if (stepped_keys_.insert(Hash64(key, static_cast<uint64_t>(db_))).second)
+  if (stepped_keys_.insert(Hash64(key, static_cast<uint64_t>(target_db))).second)
     budget().Spend({.growth = before.chunk_step()});
 }
 

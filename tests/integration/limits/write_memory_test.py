@@ -147,3 +147,13 @@ def test_a_script_copies_only_what_fits_its_headroom(start_node, level):
         reply = client.command("EVAL", "return redis.call(unpack(ARGV))", 0, *call)
         assert reply in (1, 100) if level == 2 else "exceed" in error_of(reply), call
     assert client.command("EXISTS", "a", "b") == (2 if level == 2 else 0)
+
+
+@pytest.mark.parametrize("level", [2, 3])
+def test_a_copy_to_another_database_is_charged(start_node, level):
+    client = start_node({"storage.apply-growth-limit": MB, "raft.feature-level-max": level}).client()
+    ok(client.command("SET", "k", "x" * 400_000))
+    reply = client.pipeline([("MULTI",), *[("COPY", "k", "k", "DB", db) for db in range(1, 7)], ("EXEC",)])[-1]
+    assert reply == [1] * 6 if level == 2 else error_of(reply).startswith("EXECABORT")
+    reply = client.command("EVAL", "for db = 7, 12 do redis.call('COPY', 'k', 'k', 'DB', db) end", 0)
+    assert reply is None if level == 2 else "exceed" in error_of(reply)
