@@ -280,8 +280,16 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
   const lua::InterpreterLease interpreter(applied ? lua::InterpreterLease::For::kApply
                                                   : lua::InterpreterLease::For::kRead);
   Budget& budget = host.budget();
-  for (const std::string_view input : ScriptInputs(ctx.args))
-    budget.Grant({.growth = ElementGrowth(input.size())});
+  // A script may store its arguments. If admission has found no room for them, they must fit the
+  // headroom, because a script that deletes first is never refused.
+  const ScriptAdmission& admission = host.admission();
+  uint64_t grantable =
+      admission.headroom && admission.out_of_memory ? admission.headroom->free : UINT64_MAX;
+  for (const std::string_view input : ScriptInputs(ctx.args)) {
+    const uint64_t bytes = std::min(static_cast<uint64_t>(ElementGrowth(input.size())), grantable);
+    grantable -= bytes;
+    budget.Grant({.growth = static_cast<int64_t>(bytes)});
+  }
   const int64_t limit = budget.work_left();
   const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
   const size_t begin = ctx.reply.buffer().size();

@@ -99,6 +99,7 @@ class ScriptHost final : public lua::Host {
   // Returns the budget of the enclosing transaction if there is one, and otherwise the script's own
   // budget.
   Budget& budget() { return ctx_.budget != nullptr ? *ctx_.budget : own_budget_; }
+  const ScriptAdmission& admission() const { return options_.admission; }
 
   // Writes out the buffered redis.log lines. While a script runs as a read, its lines are buffered
   // until it finishes. Otherwise a run that is abandoned and repeated would log them twice.

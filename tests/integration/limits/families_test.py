@@ -304,15 +304,17 @@ def test_short_writes_expand_many_values(command, mode, chance):
 
 @pytest.mark.suite("limits")
 @pytest.mark.needs("root")
-@pytest.mark.parametrize("write", ["'XREADGROUP', 'GROUP', 'g', KEYS[1] .. i, 'STREAMS', 's', '>'",
-                                   "'RPUSH', KEYS[1], string.rep('x', 1000)"], ids=["consumers", "elements"])
-def test_scripts_that_are_never_refused_stop_growing(write, chance):
+@pytest.mark.parametrize("write, calls, args", [
+    pytest.param("'XREADGROUP', 'GROUP', 'g', KEYS[1] .. i, 'STREAMS', 's', '>'", 40, [60_000], id="consumers"),
+    pytest.param("'RPUSH', KEYS[1], string.rep('x', 1000)", 40, [60_000], id="elements"),
+    pytest.param("'SET', KEYS[1], ARGV[2]", 2000, [1, "x" * 30_000], id="arguments")])
+def test_scripts_that_are_never_refused_stop_growing(write, calls, args, chance):
     script = f"local n = redis.call('DEL', KEYS[1]) for i = 1, ARGV[1] do redis.call({write}) end return n"
     with contained_node() as node, node.client() as client:
         ok(client.command("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"))
         fill(node, client, 4, chance)
-        for i in range(40):
-            client.command("EVAL", script, 1, f"k{i}:", 60_000)
+        for i in range(calls):
+            client.command("EVAL", script, 1, f"k{i}:", *args)
         assert client.command("EVAL", script, 1, "s", 0) == 1
 
 
