@@ -68,6 +68,7 @@ void Footprint::Add(const keyspace::Object* object) {
   if (IsOneBlock(*object)) {
     blocks_ += static_cast<int64_t>(BlockFootprint(*object));
   } else {
+    ++structured_values_;
     structure_ += static_cast<int64_t>(StructureFootprint(*object, object->body()->size()));
   }
 }
@@ -78,7 +79,10 @@ int64_t Footprint::UnpaidSince(const Footprint& before, Args args, int64_t charg
   int64_t overhead = charged;
   for (const std::string_view arg : args) overhead -= static_cast<int64_t>(arg.size());
   overhead = std::max(overhead, static_cast<int64_t>(args.size() - 1) * kElementGrowth);
-  return std::max<int64_t>(blocks_ - before.blocks_ - charged, 0) +
+  // A value that has shrunk into one block keeps bytes that it already had as elements.
+  const int64_t blocks =
+      structured_values_ < before.structured_values_ ? 0 : blocks_ - before.blocks_;
+  return std::max<int64_t>(blocks - charged, 0) +
          std::max<int64_t>(structure_ - before.structure_ - overhead, 0);
 }
 

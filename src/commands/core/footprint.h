@@ -28,6 +28,7 @@ class Footprint {
  private:
   int64_t blocks_ = 0;     // Keys, strings and packed values.
   int64_t structure_ = 0;  // The nodes and indexes of other values, without their elements' bytes.
+  int structured_values_ = 0;
 };
 
 }  // namespace kiwi::commands

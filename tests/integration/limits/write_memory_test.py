@@ -157,3 +157,11 @@ def test_a_copy_to_another_database_is_charged(start_node, level):
     assert reply == [1] * 6 if level == 2 else error_of(reply).startswith("EXECABORT")
     reply = client.command("EVAL", "for db = 7, 12 do redis.call('COPY', 'k', 'k', 'DB', db) end", 0)
     assert reply is None if level == 2 else "exceed" in error_of(reply)
+
+
+def test_a_script_does_not_pay_for_lists_that_shrink(start_node):
+    client = start_node({"storage.apply-growth-limit": MB}).client()
+    client.pipeline([("RPUSH", i + 1, "x" * 9000, "y" * 3000) for i in range(600)])
+    assert client.command("OBJECT", "ENCODING", 600) == b"quicklist"
+    assert client.command("EVAL", "for i = 1, 600 do redis.call('LPOP', i) end", 0) is None
+    assert client.command("OBJECT", "ENCODING", 600) == b"listpack"
