@@ -40,13 +40,15 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
   commands::TransactionEstimate estimate(keyspace, access);
   for (const TransactionStep& step : steps) {
     if (step.write == nullptr) continue;
-    if (commands::LacksHeadroom(keyspace.records(), step.args))
+    const auto headroom = commands::LoggedHeadroom(step.args);
+    if (headroom && headroom->IsUsedUp(keyspace.records()))
       return TransactionVerdict::kHeadroomUsedUp;
     if (!estimate.Add(*step.write, step.args, step.db)) {
       return commands::Budget::ForEntry(keyspace, access).reduced()
                  ? TransactionVerdict::kAfterRunaways
                  : TransactionVerdict::kOverBudget;
     }
+    if (headroom) estimate.LimitGrowth(headroom->Allowance());
   }
   return TransactionVerdict::kRun;
 }

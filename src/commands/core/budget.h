@@ -174,6 +174,8 @@ class TransactionEstimate {
   // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in
   // `args` must outlive this object.
   [[nodiscard]] bool Add(const Command& command, Args args, int64_t db_index);
+  // Lowers the budget for the remaining writes, as a script with a headroom does when it runs.
+  void LimitGrowth(uint64_t bytes) { budget_.LimitGrowth(bytes); }
 
  private:
   keyspace::Keyspace& keyspace_;

@@ -267,7 +267,7 @@ void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
 std::string_view BusyError(const Context& ctx, const ScriptAdmission& admission) {
   const keyspace::Records& records = ctx.keyspace.records();
   if (FollowsRunaways(records, ctx.db.access())) return kAfterRunaways;
-  if (ctx.budget != nullptr) return {};  // A transaction checks LacksHeadroom before it starts.
+  if (ctx.budget != nullptr) return {};  // A transaction checks the headroom before it starts.
   return admission.headroom && admission.headroom->IsUsedUp(records) ? kHeadroomUsedUp : "";
 }
 
@@ -566,10 +566,10 @@ bool WillNotStart(const Context& ctx, std::string_view logged_name) {
          !BusyError(ctx, name.admission).empty();
 }
 
-bool LacksHeadroom(const keyspace::Records& records, Args args) {
+std::optional<Headroom> LoggedHeadroom(Args args) {
   LoggedName name;
-  return args[0] == kLoggedScript && ParseLoggedName(args[1], &name) && name.admission.headroom &&
-         name.admission.headroom->IsUsedUp(records);
+  if (args[0] != kLoggedScript || !ParseLoggedName(args[1], &name)) return std::nullopt;
+  return name.admission.headroom;
 }
 
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name) {

@@ -104,9 +104,8 @@ std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& use
 // program is not stored, or because it gets BUSY. Only the applier may call this.
 bool WillNotStart(const Context& ctx, std::string_view logged_name);
 
-// Returns true if the valid logged write `args` is a script whose Headroom is used up. Only the
-// applier may call this.
-bool LacksHeadroom(const keyspace::Records& records, Args args);
+// Returns the Headroom of the valid logged write `args`, if it is a script that has one.
+std::optional<Headroom> LoggedHeadroom(Args args);
 
 // Extracts the script text, SHA-1 or function name from `logged_name` (see LoggedScriptName).
 // Returns "" if `logged_name` is malformed.

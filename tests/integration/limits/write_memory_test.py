@@ -165,3 +165,13 @@ def test_a_script_does_not_pay_for_lists_that_shrink(start_node):
     assert client.command("OBJECT", "ENCODING", 600) == b"quicklist"
     assert client.command("EVAL", "for i = 1, 600 do redis.call('LPOP', i) end", 0) is None
     assert client.command("OBJECT", "ENCODING", 600) == b"listpack"
+
+
+def test_a_transaction_that_exceeds_the_headroom_of_its_script_aborts_whole(start_node):
+    client = start_node(NEARLY_FULL).client()
+    client.command("RPUSH", "list", *"x" * 3000)  # A copy is charged 100 KB, but reserves much less.
+    copies = [("COPY", "list", i) for i in range(100)]
+    script = ("EVAL", "return redis.call('INCR', 'runs')", 0)
+    assert error_of(client.pipeline([("MULTI",), script, *copies, ("EXEC",)])[-1]).startswith("EXECABORT")
+    assert client.command("DBSIZE") == 1
+    assert client.pipeline([("MULTI",), *copies, script, ("EXEC",)])[-1] == [1] * 101
