@@ -239,12 +239,19 @@ def test_publish_in_a_script_counts_built_channels_among_many(cluster):
             calls = [("EVAL", BUILT_PUBLISH, 0, "PUB", user) for user in counts]
             assert client.pipeline(in_multi(*calls))[-1] == client.pipeline(calls) == list(counts.values())
 
+    def logs_little():
+        before = proposer.status()["log_bytes"]
+        with proposer.client() as client:
+            assert client.pipeline([("EVAL", BUILT_PUBLISH, 0, "PUB", 2)] * 20) == [1] * 20
+        return 0 < (proposer.status()["log_bytes"] - before) / 20 < 1000
+
     with proposer.client() as near, other.client() as far:
         near.pipeline([("SUBSCRIBE", "user:1"), ("SSUBSCRIBE", "user:2"), ("PSUBSCRIBE", "*3")])
         expect({1: 1, 2: 0, 3: 1})
         assert [proposer.command("EVAL", BUILT_PUBLISH, 0, "SPUB", user) for user in (1, 2, 3)] == [0, 1, 0]
         far.pipeline([("PSUBSCRIBE", "user:3*")] + [("SUBSCRIBE", f"user:{user}") for user in range(3000)])
         expect({1: 2, 2: 1, 3: 3, 2999: 1, "x" * 2000: 0})
+        wait_until("calls no longer log the subscriptions", logs_little)
         far.command("UNSUBSCRIBE", "user:2")
         expect({1: 2, 2: 0})
         ok(proposer.command("SAVE"))
