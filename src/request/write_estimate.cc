@@ -141,6 +141,7 @@ void WriteEstimate::CountGrowthOfKey(const keyspace::Db& db, std::string_view ke
 void WriteEstimate::AddDerived(const Command& command, Args args, const keyspace::Db& db) {
   constexpr uint64_t kJsonCopies = 7;     // The patched document, and what GrantPasses allows.
   constexpr uint64_t kBytesPerItem = 96;  // A match of a path, or an element that is sorted.
+  constexpr uint64_t kLookupsMax = 1000;
   uint64_t bytes = 0;
   if (command.spec->group == commands::Group::kJson) {
     std::vector<int> keys;
@@ -158,11 +159,20 @@ void WriteEstimate::AddDerived(const Command& command, Args args, const keyspace
     bytes = GrowthOf(command, args, &db);
   } else {
     const keyspace::Object* const object = db.FindNoTouch(args[1]);
-    if (object != nullptr && RowOf(object->type()).cursor != nullptr)
-      bytes = 2 * object->memory_bytes() + kBytesPerItem * WalkElements(*object).size;
-    if (std::ranges::any_of(
-            args, [](std::string_view arg) { return commands::EqualsIgnoreCase(arg, "get"); }))
-      possible_ += 2 * growth_limit_;  // The patterns may name values of any size.
+    uint64_t elements = 0;
+    if (object != nullptr && RowOf(object->type()).cursor != nullptr) {
+      elements = WalkElements(*object).size;
+      bytes = 2 * object->memory_bytes() + kBytesPerItem * elements;
+    }
+    const auto gets = static_cast<uint64_t>(std::ranges::count_if(
+        args, [](std::string_view arg) { return commands::EqualsIgnoreCase(arg, "get"); }));
+    // The patterns may name values of any size. Look up a few, unless earlier writes may change
+    // them.
+    if (gets != 0 && gets * elements <= kLookupsMax && unapplied_ == TextBytes(args)) {
+      bytes += 2 * GrowthOf(command, args, &db);
+    } else if (gets != 0) {
+      possible_ += 2 * growth_limit_;
+    }
   }
   known_ += bytes;
   possible_ += unapplied_ - std::min(unapplied_, bytes);

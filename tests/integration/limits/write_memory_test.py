@@ -175,3 +175,10 @@ def test_a_transaction_that_exceeds_the_headroom_of_its_script_aborts_whole(star
     assert error_of(client.pipeline([("MULTI",), script, *copies, ("EXEC",)])[-1]).startswith("EXECABORT")
     assert client.command("DBSIZE") == 1
     assert client.pipeline([("MULTI",), *copies, script, ("EXEC",)])[-1] == [1] * 101
+
+
+def test_a_small_sort_reserves_for_the_values_that_it_gets(start_node):
+    client = start_node(NEARLY_FULL).client()
+    client.pipeline([("RPUSH", "list", *[1] * 10), ("SET", "small1", "x"), ("SETRANGE", "large1", MB, "x")])
+    assert client.command("SORT", "list", "GET", "small*", "STORE", "out") == 10
+    assert error_of(client.command("SORT", "list", "GET", "large*", "STORE", "out")).startswith(NO_ROOM)
