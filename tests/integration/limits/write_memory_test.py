@@ -161,10 +161,10 @@ def test_a_copy_to_another_database_is_charged(start_node, level):
 
 def test_a_script_does_not_pay_for_lists_that_shrink(start_node):
     client = start_node({"storage.apply-growth-limit": MB}).client()
-    client.pipeline([("RPUSH", i + 1, "x" * 9000, "y" * 3000) for i in range(600)])
-    assert client.command("OBJECT", "ENCODING", 600) == b"quicklist"
-    assert client.command("EVAL", "for i = 1, 600 do redis.call('LPOP', i) end", 0) is None
-    assert client.command("OBJECT", "ENCODING", 600) == b"listpack"
+    client.pipeline([("RPUSH", i + 1, "x" * 1000, "y" * 700) for i in range(2000)])
+    assert client.command("OBJECT", "ENCODING", 2000) == b"quicklist"
+    assert client.command("EVAL", "for i = 1, 2000 do redis.call('LPOP', i) end", 0) is None
+    assert client.command("OBJECT", "ENCODING", 2000) == b"listpack"
 
 
 def test_a_transaction_that_exceeds_the_headroom_of_its_script_aborts_whole(start_node):
