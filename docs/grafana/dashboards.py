@@ -234,6 +234,14 @@ DASHBOARDS = {
             graph("Size on disk", "bytes", total("kiwi_storage_disk_bytes", "instance")),
             graph("Buffers and caches", "bytes", total("kiwi_storage_memory_bytes", "instance")),
         ],
+        "Tiering": [
+            graph("Resident share", "percentunit", called(
+                "{{instance}}", 'sum by (instance) (kiwi_tier_bytes{kind="resident"}) / '
+                'sum by (instance) (kiwi_memory_bytes{kind="keyspace"})'), about="Empty while tiering is off."),
+            graph("Reads of cold values", "ops", rate("kiwi_tier_loads_total", "kind"),
+                  about="Writes may wait for a blocking one."),
+            graph("Data", "bytes", total("kiwi_tier_bytes", "instance kind")),
+        ],
     }),
     "cache": ("Kiwi: cache", {
         "Hits": [

@@ -18,6 +18,7 @@
 #include "commands/keys/dump.h"
 #include "keyspace/import_mode.h"
 #include "keyspace/rdb/values/decoder.h"
+#include "keyspace/tier/spiller.h"
 #include "keyspace/types/hash_value.h"
 
 namespace kiwi::backup {
@@ -119,7 +120,7 @@ class SourceFileLoader {
     keyspace::Db db(keyspace_, static_cast<int>(entry.db), access_);
     commands::RestoreValue(db, entry.key, value, at_ms,
                            {.idle_s = entry.idle_s, .frequency = entry.frequency});
-    return {};
+    return keyspace_.spiller().Relieve();
   }
 
   Status Add(RedisCommand command) {
@@ -156,7 +157,7 @@ class SourceFileLoader {
     resp::ReplyWriter reply(&text, 2);
     commands::CallHandler(keyspace_, *command,
                           {.args = args, .db = db.index(), .access = db.access()}, reply);
-    if (!text.starts_with('-')) return {};
+    if (!text.starts_with('-')) return keyspace_.spiller().Relieve();
     return CannotAdopt(fmt::format("its command {} fails: {}", QuoteArg(words[0]),
                                    text.substr(1, text.size() - 3)));
   }

@@ -18,6 +18,7 @@
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/records.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/tier/spiller.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
 #include "raft/core/storage.h"
@@ -365,6 +366,7 @@ Status Image::CopyKeys(const Image& other, const shards::SlotSet& slots,
       status = index < keyspace_->databases()
                    ? CopyKey(object, source, db(index))
                    : Status(StatusCode::kInvalidArgument, "it has more databases than the others");
+      if (status.ok()) status = keyspace_->spiller().Relieve();
       return status.ok();
     };
     slots.ForEach([&](uint16_t slot) {

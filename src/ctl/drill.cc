@@ -14,6 +14,7 @@
 #include "commands/core/feature_level.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "ctl/output.h"
+#include "keyspace/tier/tier.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -21,6 +22,8 @@ namespace {
 // Fails if the data may not fit, because the kernel would kill the whole archiver.
 Status PrepareDrillMemory(uint64_t data_bytes) {
   constexpr uint64_t kOverheadBytes = 128 << 20;
+  if (const keyspace::Tier* const tier = keyspace::Tier::Get())
+    data_bytes = std::min(data_bytes, tier->options().memory_bytes);
   const uint64_t needed = data_bytes + data_bytes / 4 + kOverheadBytes;
   const uint64_t available =
       std::min(memory::LimitBytes(), memory::AvailableBytes().value_or(UINT64_MAX));

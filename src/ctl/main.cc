@@ -26,6 +26,7 @@
 #include "backup/location.h"
 #include "base/build.h"
 #include "base/log.h"
+#include "base/numbers.h"
 #include "base/process.h"
 #include "config/command_line.h"
 #include "config/file.h"
@@ -49,6 +50,7 @@
 #include "ctl/status.h"
 #include "ctl/top.h"
 #include "ctl/url.h"
+#include "request/memory/tier_control.h"
 #include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
@@ -518,8 +520,20 @@ class CommandLine {
       std::fputs(app_.help().c_str(), stderr);
       return Fail("name a subcommand");
     }
-    const Status status = CompleteConnection();
-    return status.ok() ? action_() : Fail(status.message());
+    if (const Status status = CompleteConnection(); !status.ok()) return Fail(status.message());
+    const Result<keyspace::Tier::Handle> tier = OpenTier();
+    return tier.ok() ? action_() : Fail(tier.status().message());
+  }
+
+  Result<keyspace::Tier::Handle> OpenTier() const {
+    memory::TierSettings settings{.dir = tier_dir_};
+    if (tier_memory_.empty() && tier_dir_.empty()) return keyspace::Tier::Handle();
+    if (tier_dir_.empty() || !ParseMemorySize(tier_memory_, &settings.memory_bytes) ||
+        settings.memory_bytes < keyspace::TierOptions::kMemoryBytesMin) {
+      return Status(StatusCode::kInvalidArgument,
+                    "give both --tier-memory, of at least 16mb, and --tier-dir");
+    }
+    return memory::OpenTier(settings, datadir::DataDirOptions());
   }
 
   // Returns this run's login flags, for use in the kiwi-ctl commands that messages suggest. Omits
@@ -630,6 +644,13 @@ class CommandLine {
                     "How long to retry while no node accepts a command (default 30)")
         ->option_text("SECONDS")
         ->check(CLI::Range(1, 86'400))
+        ->take_last();
+    app_.add_option("--tier-memory", tier_memory_,
+                    "When loading data, move values beyond this size to --tier-dir")
+        ->option_text("SIZE")
+        ->take_last();
+    app_.add_option("--tier-dir", tier_dir_, "An empty directory for those values")
+        ->option_text("DIR")
         ->take_last();
     app_.add_flag("--json", json_, "Print JSON objects, one per line; the last is the result");
     BindToEnvironment();
@@ -977,6 +998,10 @@ class CommandLine {
       if (!restore_.until_time.empty())
         args.insert(args.end(), {"--until-time", restore_.until_time});
       if (restore_.keep_ttl) args.emplace_back("--keep-ttl");
+      if (!tier_dir_.empty()) {
+        args.insert(args.end(),
+                    {"--storage.tier-memory", tier_memory_, "--storage.tier-dir", tier_dir_});
+      }
       return Restore(restore_.source, dir_, key_source_, args);
     }
     return WithKeys([this] {
@@ -1196,6 +1221,8 @@ class CommandLine {
   // The fields below are set by the parser.
   Words nodes_ = {"127.0.0.1:6379"};
   int timeout_s_ = 30;
+  std::string tier_memory_;
+  std::string tier_dir_;
   std::string password_;
   std::string password_file_;
   bool tls_ = false;

@@ -140,6 +140,7 @@ class KeyRestorer {
   }
 
   static KeyState StateOf(const keyspace::Db& db, const keyspace::Object& object) {
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kNothing);
     return {rdb::SealPayload(rdb::EncodeValue(object, db.access())),
             object.has_expiry() ? db.access().ToUnixMs(object.expire_at_ms()) : 0};
   }

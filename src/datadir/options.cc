@@ -83,7 +83,8 @@ config::Rows DataDirRows(DataDirOptions& o) {
            "storage.backend memory it may be missing or read-only."),
       Enum("storage.backend", &o.log_engine, kFromField, "segments|memory", 0,
            "Engine that stores the Raft log and the checkpoints. segments: Kiwi's own file format, "
-           "with the fastest durable writes. With every engine, all data must fit in memory. "
+           "with the fastest durable writes. With any engine, tier-memory lets the data exceed the "
+           "memory. "
            "Existing data can only be opened with the engine that wrote them. memory: the "
            "cache mode, which needs no disk, and evicts keys by default (docs/guides/cache.md).",
            "raft.log-engine", storage::BackendNames),

@@ -26,6 +26,8 @@
 #include "keyspace/db_stripe.h"
 #include "keyspace/impl.h"
 #include "keyspace/starvation_guard.h"
+#include "keyspace/tier/stub.h"
+#include "keyspace/tier/tier.h"
 #include "keyspace/watch.h"
 #include "storage/fs/files.h"
 
@@ -48,7 +50,8 @@ namespace kiwi::keyspace {
 // exchange whole Database objects, and the writer keeps references to those that it began with.
 //
 // Large values are never copied under a lock. They are captured as a ValueImage, which the writer's
-// thread saves later.
+// thread saves later. Of a stub, only the row is noted. Rows never change, and the checkpoint pins
+// them, so it copies them all at its end, in the order in which they lie on disk.
 
 class CheckpointWriter final : public ObjectSaver {
  public:
@@ -82,20 +85,14 @@ class CheckpointWriter final : public ObjectSaver {
     std::unique_ptr<ValueImage> image;
   };
 
-  // Encodes objects that are saved individually instead of in a page. Reuses its buffers between
-  // calls.
-  class ValueEncoder {
-   public:
-    void Append(uint32_t database, const Object& object, std::string* out);
-
-   private:
-    std::string head_;
-    std::string body_;
+  struct ColdValue {
+    RowId row;
+    uint32_t database;
   };
 
-  // If the value is too large to be copied in one step, queues an image of it in large_ and returns
-  // true.
-  bool SaveIfLarge(uint32_t database, const Object& object) KIWI_EXCLUDES(waiting_mu_);
+  // If the value is cold, or too large to be copied in one step, queues it in cold_ or large_ and
+  // returns true.
+  bool SaveLater(uint32_t database, const Object& object) KIWI_EXCLUDES(waiting_mu_);
   // Saves the leaf's unsaved objects into pages_ and values_.
   void SaveLeaf(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
   size_t walked_bytes() const { return pages_.size() + values_.size(); }
@@ -110,6 +107,7 @@ class CheckpointWriter final : public ObjectSaver {
   // call this. (The values in large_ are written only by the thread in Run.)
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
+  Status WriteColdValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
@@ -138,6 +136,7 @@ class CheckpointWriter final : public ObjectSaver {
   Records::Frozen records_;
   ScriptStore::State scripts_;
   RecentChanges recent_changes_;
+  ColdStore* pinned_ = nullptr;  // null without tiering
 
   // Only the thread in Run uses these.
   CheckpointPace pace_;
@@ -155,6 +154,7 @@ class CheckpointWriter final : public ObjectSaver {
   // The queue of old values that the applier has saved, split into portions of one write each.
   std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);
+  std::deque<ColdValue> cold_ KIWI_GUARDED_BY(waiting_mu_);
   std::atomic<size_t> waiting_bytes_{0};  // size of portions_; written under waiting_mu_
 };
 
@@ -177,6 +177,7 @@ CheckpointWriter::CheckpointWriter(Keyspace* keyspace, storage::Files* files,
 
 CheckpointWriter::~CheckpointWriter() {
   if (!detached_) impl_.checkpoint.saver = nullptr;
+  if (pinned_ != nullptr) pinned_->Unpin();
 }
 
 void CheckpointWriter::Detach() {
@@ -214,6 +215,10 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
                       .image = std::move(upload.bytes)});
   }
   recent_changes_ = impl_.recent_changes;
+  if (Tier* const tier = Tier::Get()) {
+    pinned_ = &tier->store();
+    pinned_->Pin();
+  }
   active_.store(true, std::memory_order_release);
 }
 
@@ -223,7 +228,7 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   if (!running()) return;
   const auto place = places_.find(database_id);
   if (place == places_.end()) return;  // The database is newer than the checkpoint.
-  if (SaveIfLarge(place->second, object)) return;
+  if (SaveLater(place->second, object)) return;
   {
     MutexLock lock(waiting_mu_);
     if (portions_.empty() || portions_.back().size() >= options_.written_together_bytes) {
@@ -260,25 +265,12 @@ void CheckpointWriter::ShrinkQueue() {
   }
 }
 
-void CheckpointWriter::ValueEncoder::Append(uint32_t database, const Object& object,
-                                            std::string* out) {
-  std::string_view value = object.value();
-  if (const Body* const body = object.body()) {
-    body_.clear();
-    StringSink sink(&body_);
-    body->Save(sink);
-    value = body_;
+bool CheckpointWriter::SaveLater(uint32_t database, const Object& object) {
+  if (object.cold()) {
+    MutexLock lock(waiting_mu_);
+    cold_.push_back({.row = object.stub().row, .database = database});
+    return true;
   }
-  head_.clear();
-  PutVarint(&head_, database);
-  AppendObjectHead(object, &head_);
-  PutVarint(&head_, value.size());  // lets a reader skip a value that it cannot load
-  if (!object.has_body()) head_.append(kValueInside);
-  PutLengthPrefixed(out, head_);
-  out->append(value);
-}
-
-bool CheckpointWriter::SaveIfLarge(uint32_t database, const Object& object) {
   Body* const body = object.body();
   if (body == nullptr || body->memory_bytes() <= kSavedAtOnceBytes) return false;
   LargeValue large{.head = {}, .image = body->Capture(keyspace_)};
@@ -302,7 +294,7 @@ void CheckpointWriter::SaveLeaf(PageHead place, Leaf& leaf) {
   place.depth = leaf.depth();
   AppendPage(place, unsaved_, &pages_);
   for (const Object* object : unsaved_) {
-    if (!object->has_body() || SaveIfLarge(place.database, *object)) continue;
+    if (SaveLater(place.database, *object) || !object->has_body()) continue;
     walk_encoder_.Append(place.database, *object, &values_);
   }
   pages_written_.fetch_add(1, std::memory_order_relaxed);
@@ -357,6 +349,7 @@ Status CheckpointWriter::Write() {
     }
   }
   // Every object has now been saved, so the applier adds nothing more to the queue.
+  KIWI_RETURN_IF_ERROR(WriteColdValues());
   KIWI_RETURN_IF_ERROR(WriteWalked());
   MutexLock lock(write_mu_);
   while (waiting_bytes_.load(std::memory_order_relaxed) > 0) KIWI_RETURN_IF_ERROR(WritePortion());
@@ -485,6 +478,33 @@ Status CheckpointWriter::WriteLargeValues() {
   }
 }
 
+Status CheckpointWriter::WriteColdValues() {
+  // A scan keeps the engine from deleting files and from resuming, so it must not last long.
+  constexpr size_t kRowsPerScan = 8192;
+  std::deque<ColdValue> cold;
+  {
+    MutexLock lock(waiting_mu_);
+    cold.swap(cold_);
+  }
+  std::ranges::sort(cold, {}, &ColdValue::row);
+  const auto copy = [&](size_t i, const Result<std::string_view>& scanned) -> Status {
+    std::string reread;
+    const Status read = scanned.ok() ? Status() : pinned_->Read(cold[i].row, &reread);
+    if (!read.ok()) Tier::Get()->Abandon(read);
+    KIWI_CHECK(AppendRowAsValue(cold[i].database, scanned.ok() ? *scanned : reread, &values_),
+               "an authenticated row is malformed");
+    if (walked_bytes() < options_.written_together_bytes) return {};
+    KIWI_RETURN_IF_ERROR(WriteWalked());
+    return KeepPace();
+  };
+  for (std::vector<RowId> rows; !cold.empty(); rows.clear()) {
+    while (rows.size() < std::min(cold.size(), kRowsPerScan)) rows.push_back(cold[rows.size()].row);
+    KIWI_RETURN_IF_ERROR(pinned_->Scan(rows, copy));
+    cold.erase(cold.begin(), cold.begin() + std::ssize(rows));
+  }
+  return {};
+}
+
 Status CheckpointWriter::KeepPace() {
   for (;;) {
     KIWI_RETURN_IF_ERROR(CheckCancelled());
@@ -511,11 +531,13 @@ void CheckpointWriter::Forget() {
   recent_changes_ = {};
   records_.clear();
   scripts_ = {};
+  if (pinned_ != nullptr) std::exchange(pinned_, nullptr)->Unpin();
   // Declared before the lock so that the images are destroyed after it is released: an image's
   // destructor takes a stripe lock.
   std::deque<LargeValue> large;
   MutexLock lock(waiting_mu_);
   portions_.clear();
+  cold_ = {};
   waiting_bytes_.store(0, std::memory_order_relaxed);
   large.swap(large_);
 }

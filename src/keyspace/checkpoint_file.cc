@@ -9,6 +9,7 @@
 #include "base/coding.h"
 #include "base/fields.h"
 #include "base/hash.h"
+#include "keyspace/body.h"
 #include "keyspace/slot_table.h"
 #include "keyspace/types/type.h"
 
@@ -119,9 +120,27 @@ bool TakeObjectHead(std::string_view* in, ObjectHead* head) {
   return GetLengthPrefixed(in, &head->key) && head->key.size() <= UINT32_MAX;
 }
 
+void ValueEncoder::Append(std::optional<uint32_t> database, const Object& object,
+                          std::string* out) {
+  std::string_view value = object.value();
+  if (const Body* const body = object.body()) {
+    body_.clear();
+    StringSink sink(&body_);
+    body->Save(sink);
+    value = body_;
+  }
+  head_.clear();
+  if (database) PutVarint(&head_, *database);
+  AppendObjectHead(object, &head_);
+  PutVarint(&head_, value.size());  // lets a reader skip a value that it cannot load
+  if (!object.has_body()) head_.append(kValueInside);
+  PutLengthPrefixed(out, head_);
+  out->append(value);
+}
+
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out) {
-  head.count = 0;
-  for (const Object* object : objects) head.count += !object->has_body();
+  const auto in_page = [](const Object* object) { return !object->has_body() && !object->cold(); };
+  head.count = static_cast<uint64_t>(std::ranges::count_if(objects, in_page));
   if (head.count == 0) return;
   PutVarint(out, head.database);
   PutFixed(out, head.slot);
@@ -129,7 +148,7 @@ void AppendPage(PageHead head, std::span<const Object* const> objects, std::stri
   PutFixed(out, static_cast<uint8_t>(head.depth));
   PutVarint(out, head.count);
   for (const Object* object : objects) {
-    if (object->has_body()) continue;
+    if (!in_page(object)) continue;
     AppendObjectHead(*object, out);
     PutLengthPrefixed(out, object->value());
   }

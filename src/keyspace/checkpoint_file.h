@@ -73,6 +73,17 @@ bool TakeObjectHead(std::string_view* in, ObjectHead* head);
 // Body. It follows the object's head and the value's size.
 inline constexpr std::string_view kValueInside = "\x01";
 
+// Encodes objects for a kValues block. Reuses its buffers between calls.
+class ValueEncoder {
+ public:
+  // `database` is absent in a row of the cold store.
+  void Append(std::optional<uint32_t> database, const Object& object, std::string* out);
+
+ private:
+  std::string head_;
+  std::string body_;
+};
+
 struct PageHead {
   uint32_t database = 0;    // index among the checkpoint's databases
   uint16_t slot = 0;        // below kSlotCount
@@ -80,8 +91,8 @@ struct PageHead {
   int depth = 0;
   uint64_t count = 0;  // number of objects
 };
-// Appends a page that holds those of `objects` whose values are inline. Appends nothing if there
-// are none.
+// Appends a page that holds those of `objects` whose values are inline and resident. Appends
+// nothing if there are none.
 void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
 // Consumes one page. Calls `begin` with its head, then `visit` for each object, with views into the
 // input. An object with a malformed value goes to `malformed_value` instead. Returns kCorruption,

@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/split_args.h"
 #include "base/thread.h"
+#include "keyspace/tier/spiller.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
@@ -60,12 +61,19 @@ Status CheckpointLoader::Load(int threads) {
       KIWI_RETURN_IF_ERROR(LoadOther(run));
     }
   }
-  KIWI_RETURN_IF_ERROR(LoadRuns(parts, pages, [this](const auto& run) { return LoadPages(run); }));
-  KIWI_RETURN_IF_ERROR(
-      LoadRuns(parts, values, [this](const auto& run) { return LoadValues(run); }));
+  const auto load = [this](const CheckpointFile::Run& run) {
+    KIWI_RETURN_IF_ERROR(LoadKeys(run));
+    return keyspace_.spiller().Relieve();
+  };
+  KIWI_RETURN_IF_ERROR(LoadRuns(parts, pages, load));
+  KIWI_RETURN_IF_ERROR(LoadRuns(parts, values, load));
   std::vector<uint64_t> keys;
   CountKeys(&keys);
   return CheckCounts(std::move(keys));
+}
+
+Status CheckpointLoader::LoadKeys(const CheckpointFile::Run& run) {
+  return run.kind == BlockKind::kPages ? LoadPages(run) : LoadValues(run);
 }
 
 Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
@@ -105,7 +113,7 @@ Status CheckpointLoader::LoadInParts(FunctionRef<Status()> visit) {
   std::vector<uint64_t> keys;
   for (const CheckpointFile::Run& run : runs) {
     if (!HoldsKeys(run)) continue;
-    KIWI_RETURN_IF_ERROR(run.kind == BlockKind::kPages ? LoadPages(run) : LoadValues(run));
+    KIWI_RETURN_IF_ERROR(LoadKeys(run));
     CountKeys(&keys);
     KIWI_RETURN_IF_ERROR(visit());
     EmptyDatabases();

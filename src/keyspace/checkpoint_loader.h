@@ -36,7 +36,8 @@ class CheckpointLoader {
   // first one. Loading is then single-threaded.
   void DropUnloadable(std::vector<UnloadableKey>* dropped) { dropped_ = dropped; }
 
-  // After an error, the keyspace is partly filled and may only be destroyed.
+  // Spills values as the tier requires. After an error, the keyspace is partly filled and may only
+  // be destroyed.
   Status Load(int threads);
   // Lets the caller inspect all keys with little memory. Loads one small part at a time, and calls
   // `visit` while the keyspace holds only that part. Scripts are loaded first, and stay loaded.
@@ -45,6 +46,7 @@ class CheckpointLoader {
  private:
   void Adopt();
   void EmptyDatabases();
+  Status LoadKeys(const CheckpointFile::Run& run);
   // Loads a run of blocks that holds something other than keys: the recent changes, scripts, an
   // upload or records (records.h).
   Status LoadOther(const CheckpointFile::Run& run);

@@ -114,7 +114,7 @@ void Db::NoteAllFields(const Object& object) const {
 }
 
 bool Db::Delete(std::string_view key) {
-  Edit edit(*this, key);
+  Edit edit(*this, key, Edit::OldValue::kIgnored);
   if (edit.object() == nullptr) return false;
   edit.Remove();
   return true;
@@ -166,7 +166,7 @@ bool Db::Rename(std::string_view from, Db& to_db, std::string_view to) {
     }
     object = source.Release();
   }
-  Edit target(to_db, to);
+  Edit target(to_db, to, Edit::OldValue::kIgnored);
   if (Body* body = object->body(); body != nullptr) {
     target.PutBody(object->shape(), body);
   } else {
@@ -180,7 +180,7 @@ bool Db::Copy(std::string_view from, Db& to_db, std::string_view to) {
   Edit source(*this, from);
   if (source.object() == nullptr) return false;
   if (index_ == to_db.index_ && from == to) return true;
-  Edit target(to_db, to);
+  Edit target(to_db, to, Edit::OldValue::kIgnored);
   const Object& object = *source.object();
   if (const Body* body = object.body(); body != nullptr) {
     target.PutBody(object.shape(), body->Clone(target.home()));
@@ -273,7 +273,9 @@ void Db::Clear() {
   impl.stripe(0).CountChanges(size());
   std::shared_ptr<Database>& place = impl.databases[static_cast<size_t>(index_)];
   for (size_t i = 0; i < place->stripes.size(); ++i) {
-    if (place->stripes[i] != nullptr) impl.stripes[i].bytes -= place->stripes[i]->bytes();
+    if (place->stripes[i] == nullptr) continue;
+    impl.stripes[i].bytes -= place->stripes[i]->bytes();
+    impl.stripes[i].cold_bytes -= place->stripes[i]->cold_bytes();
   }
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
   impl.lazy_free.Discard(std::move(dropped));

@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "keyspace/memory.h"
+#include "keyspace/tier/stub.h"
 
 namespace kiwi::keyspace {
 
@@ -35,6 +36,11 @@ void DbStripe::AddBytes(int64_t delta) {
   // The stripe's lock allows only one writer, so no atomic add is needed.
   shared_.bytes->store(shared_.bytes->load(std::memory_order_relaxed) + delta,
                        std::memory_order_relaxed);
+}
+
+void DbStripe::AddColdBytes(int64_t delta) {
+  cold_bytes_.fetch_add(delta, std::memory_order_relaxed);
+  shared_.cold_bytes->fetch_add(delta, std::memory_order_relaxed);
 }
 
 void DbStripe::UpdateMarks(Leaf& leaf) {
@@ -89,6 +95,7 @@ Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   leaf = table(slot).RemoveAt(hash, i);
   AddBytes(slot, static_cast<int64_t>(leaf->memory_bytes()) - before -
                      static_cast<int64_t>(object->memory_bytes()));
+  if (object->cold()) AddColdBytes(-ColdBytesOf(*object));
   --count_;
   return object;
 }
@@ -100,6 +107,7 @@ void DbStripe::ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh) {
     UntrackFields(*old);
     TrackFields(leaf, slot, *fresh);
   }
+  if (old->cold() || fresh->cold()) AddColdBytes(ColdBytesOf(*fresh) - ColdBytesOf(*old));
   leaf.set(i, fresh);
 }
 
@@ -173,6 +181,7 @@ bool DbStripe::VisitInOrder(const Leaf& leaf, uint64_t from,
     return a.first != b.first ? a.first < b.first : a.second->key() < b.second->key();
   });
   for (size_t i = 0; i < n; ++i) {
+    const LoadScope loads(LoadScope::Keep::kSome);
     if (!visit(*entries[i].second)) return false;
   }
   return true;

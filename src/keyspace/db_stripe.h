@@ -43,6 +43,7 @@ class DbStripe {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
     std::atomic<int64_t>* bytes;  // memory of this stripe, summed over all databases
+    std::atomic<int64_t>* cold_bytes;
   };
 
   DbStripe(const Shared& shared, uint32_t db);
@@ -70,12 +71,14 @@ class DbStripe {
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
+  // Call after a stub's copy was attached, dropped or resized. The shared lock is enough.
+  void AddColdBytes(int64_t delta);
   // Installs a leaf that was loaded from a checkpoint. Returns false if its hash range overlaps
   // another leaf's.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
   // Attaches this DbStripe to another keyspace, which must have the same hash seed. The caller must
-  // add bytes() to that keyspace's memory counter.
+  // add bytes() and cold_bytes() to that keyspace's counters.
   void MoveTo(const Shared& shared);
 
   // --- reads ---
@@ -85,6 +88,7 @@ class DbStripe {
   // Sum of the expiry times, for averages.
   __int128 expiry_sum() const { return expiry_sum_; }
   int64_t bytes() const { return bytes_; }
+  int64_t cold_bytes() const { return cold_bytes_; }  // The sum of ColdBytesOf (tier/stub.h).
   int64_t bytes(uint16_t slot) const { return At(slot).bytes; }
   uint64_t expiring(uint16_t slot) const { return At(slot).expiring; }
   // Counts all keys, or only those with a time to live if `expiring` is true. Here and in the
@@ -132,6 +136,7 @@ class DbStripe {
   uint64_t expiring_hashes_ = 0;
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
+  std::atomic<int64_t> cold_bytes_{0};
   // The first element stays empty, and stands for every slot that has never held a key. So a small
   // database pays only for the slots that it uses.
   std::vector<Slot> slots_;

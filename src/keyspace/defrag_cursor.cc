@@ -4,6 +4,7 @@
 
 #include "keyspace/body.h"
 #include "keyspace/impl.h"
+#include "keyspace/tier/stub.h"
 
 namespace kiwi::keyspace {
 
@@ -29,13 +30,21 @@ bool DefragCursor::WalkLeaf(DbStripe& keys, Leaf& leaf, Mover& mover) {
     mover.Block(object, object->node_bytes());
     leaf.set(object_, object);
     const size_t part = std::exchange(part_, 0);
+    const bool cold = object->cold();
+    if (cold) {
+      std::atomic<Object*>& copy = object->stub().copy;
+      object = copy.load();
+      if (object == nullptr) continue;
+      mover.Block(object, object->node_bytes());
+      copy = object;
+    }
     if (!object->has_body() || object->body()->shared()) continue;
     const auto before = static_cast<int64_t>(object->memory_bytes());
     if (part == 0) DefragHeader(*object, mover);
     mover.BeginValue(part);
     object->body()->Defrag(mover);
-    keys.AddBytes(static_cast<uint16_t>(slot_),
-                  static_cast<int64_t>(object->memory_bytes()) - before);
+    const int64_t grown = static_cast<int64_t>(object->memory_bytes()) - before;
+    cold ? keys.AddColdBytes(-grown) : keys.AddBytes(static_cast<uint16_t>(slot_), grown);
     part_ = mover.next_part();
     if (part_ != 0) return false;
   }

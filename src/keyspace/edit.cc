@@ -9,6 +9,7 @@
 #include "keyspace/blob.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/key_cursor.h"
+#include "keyspace/tier/stub.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -28,7 +29,7 @@ DocumentListener* DocumentListenerOf(const Keyspace::Impl& impl, int db) {
 
 }  // namespace
 
-Edit::Edit(Db& db, std::string_view key)
+Edit::Edit(Db& db, std::string_view key, OldValue old_value)
     : impl_(db.keyspace_.impl()),
       db_index_(db.index()),
       key_(key),
@@ -44,7 +45,20 @@ Edit::Edit(Db& db, std::string_view key)
   object_ = stripe_->table(slot_).Find(hash_, key_);
   const int64_t now_ms = db.access().expiry_ms();
   if (object_ != nullptr && object_->ExpiredAt(now_ms)) RemoveExpired(now_ms);
-  if (object_ != nullptr) old_type_ = object_->type();
+  if (object_ == nullptr) return;
+  old_type_ = object_->type();
+  if (object_->cold() && old_value == OldValue::kUsed) [[unlikely]]
+    MakeResident();
+}
+
+// Adopts the copy that the handler may have seen already, so that its views stay valid. This is no
+// change of the key, so the copy inherits the mark of a running checkpoint.
+void Edit::MakeResident() {
+  Object* const stub = object_;
+  auto* const copy = const_cast<Object*>(&stub->Resident());
+  copy->NoteAccess(stub->access());
+  Swap(copy);
+  RetireStub(stub, copy);
 }
 
 void Edit::RemoveExpired(int64_t now_ms) {
@@ -140,7 +154,7 @@ void Edit::Swap(Object* fresh) {
 
 inline bool Edit::PutInPlace(const Object::Shape& shape, std::string_view bytes) {
   const int64_t old_expiry = object_->expire_at_ms();
-  Body* const old_body = object_->body();
+  Body* const old_body = object_->own_body();
   if (object_->has_expiring_fields() || !object_->ReuseAs(shape, bytes.size())) return false;
   if (!bytes.empty()) std::memmove(object_->mutable_value(), bytes.data(), bytes.size());
   if (old_expiry != shape.expire_at_ms) {

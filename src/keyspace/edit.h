@@ -17,7 +17,10 @@ namespace kiwi::keyspace {
 // Edit. While the Edit exists, the key must not be changed in any other way.
 class Edit {
  public:
-  Edit(Db& db, std::string_view key);
+  // An Edit makes a cold value resident, unless the caller will only Put or Remove.
+  enum class OldValue : uint8_t { kUsed, kIgnored };
+
+  Edit(Db& db, std::string_view key, OldValue old_value = OldValue::kUsed);
   ~Edit() {
     if (changed_) RaiseChange();
   }
@@ -74,6 +77,7 @@ class Edit {
 
  private:
   void RemoveExpired(int64_t now_ms);
+  void MakeResident();
   void RaiseChange();
   Object* TakeOut();
   void Add(Object* fresh);

@@ -46,7 +46,8 @@ struct alignas(64) StripeState {
 
   SharedMutex mu;
   std::atomic<int64_t> bytes{0};
-  std::atomic<uint64_t> changes{0};  // this stripe's share of Keyspace::changes()
+  std::atomic<int64_t> cold_bytes{0};  // the part of `bytes` that is not resident
+  std::atomic<uint64_t> changes{0};    // this stripe's share of Keyspace::changes()
 };
 
 struct Keyspace::Impl {
@@ -96,6 +97,7 @@ struct Keyspace::Impl {
   std::atomic<bool> commands_followed{false};
   std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};
+  std::unique_ptr<Spiller> spiller;
   LazyFree lazy_free;
   FirstReads first_reads;
   std::array<StripeState, kStripeCount> stripes;

@@ -13,6 +13,7 @@
 #include "base/thresholds.h"
 #include "keyspace/body.h"
 #include "keyspace/impl.h"
+#include "keyspace/tier/spiller.h"
 #include "keyspace/types/field_expiries.h"
 #include "keyspace/types/type.h"
 
@@ -100,7 +101,8 @@ void Keyspace::Impl::StoreSettings(const KeyspaceOptions& from) {
 DbStripe::Shared Keyspace::Impl::SharedWith(int stripe_index) {
   return {.checkpoint = &checkpoint,
           .hash_seed = options.hash_seed,
-          .bytes = &stripe(stripe_index).bytes};
+          .bytes = &stripe(stripe_index).bytes,
+          .cold_bytes = &stripe(stripe_index).cold_bytes};
 }
 
 DbStripe& Keyspace::Impl::MakeStripe(Database& database, int stripe_index) {
@@ -112,7 +114,7 @@ DbStripe& Keyspace::Impl::MakeStripe(Database& database, int stripe_index) {
 }
 
 void Keyspace::Impl::FreeObject(Object* object) {
-  if (Body* body = object->body(); body != nullptr) FreeBody(body);
+  if (Body* body = object->own_body(); body != nullptr) FreeBody(body);
   Object::Free(object);
 }
 
@@ -125,7 +127,9 @@ void Keyspace::Impl::FreeBody(Body* body) {
   }
 }
 
-Keyspace::Keyspace(const KeyspaceOptions& options) : impl_(std::make_unique<Impl>(options)) {}
+Keyspace::Keyspace(const KeyspaceOptions& options) : impl_(std::make_unique<Impl>(options)) {
+  impl_->spiller = std::make_unique<Spiller>(this);
+}
 Keyspace::~Keyspace() = default;
 
 const KeyspaceOptions& Keyspace::options() const { return impl_->options; }
@@ -224,6 +228,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
   }
   for (size_t stripe = 0; stripe < impl_->stripes.size(); ++stripe) {
     impl_->stripes[stripe].bytes.store(from.stripes[stripe].bytes.load());
+    impl_->stripes[stripe].cold_bytes.store(from.stripes[stripe].cold_bytes.load());
   }
   impl_->recent_changes = std::move(from.recent_changes);
   impl_->watches.TouchIf([](int, std::string_view) { return true; });
@@ -326,6 +331,15 @@ uint64_t Keyspace::memory_bytes() const {
     bytes += stripe.bytes.load(std::memory_order_relaxed);
   return static_cast<uint64_t>(std::max<int64_t>(bytes, 0));
 }
+
+uint64_t Keyspace::resident_bytes() const {
+  auto bytes = static_cast<int64_t>(memory_bytes());
+  for (const StripeState& stripe : impl_->stripes)
+    bytes -= stripe.cold_bytes.load(std::memory_order_relaxed);
+  return static_cast<uint64_t>(std::max<int64_t>(bytes, 0));
+}
+
+Spiller& Keyspace::spiller() { return *impl_->spiller; }
 
 uint64_t Keyspace::charged_bytes() const { return memory_bytes() + impl_->index_bytes; }
 uint64_t Keyspace::index_bytes() const { return impl_->index_bytes; }

@@ -2,8 +2,8 @@
 //
 // Locking. A stripe covers 256 consecutive slots in all databases. The caller of a command first
 // locks the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive
-// for writes. Only the applier writes. Apart from cursors and checkpoints, nothing in keyspace/
-// takes a stripe lock itself.
+// for writes. Only the applier writes, although tiering may replace an object at any time. Apart
+// from cursors, checkpoints and tiering, nothing in keyspace/ takes a stripe lock itself.
 //
 // Determinism. Every mutation is a function of the state, the arguments and the AccessContext.
 // After the same log, all nodes have the same state, including its iteration order.
@@ -29,6 +29,7 @@
 #include "keyspace/object.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
+#include "keyspace/tier/load_scope.h"
 
 namespace kiwi::keyspace {
 
@@ -63,6 +64,7 @@ class FirstReads;        // first_reads.h
 class Records;           // records.h
 class SlotStates;        // slot_states.h
 class SlotWatch;         // change.h
+class Spiller;           // tier/spiller.h
 class Uploads;           // uploads.h
 class WriteChecksum;     // write_checksum.h
 class ChangeListener;    // change.h
@@ -167,6 +169,7 @@ class StripeLock {
   const uint64_t bits_;
   const LockMode mode_;
   const bool held_;
+  const LoadScope loads_{LoadScope::Keep::kNothing};
 };
 
 class Keyspace {
@@ -265,8 +268,11 @@ class Keyspace {
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit, DatabaseSet among = {}) const;
 
-  // Returns the memory of all objects and tables. Thread-safe.
+  // Returns the memory of all objects and tables, as if all values were resident. Thread-safe.
   uint64_t memory_bytes() const;
+  // Returns memory_bytes() without the cold values, for comparisons with RAM. Thread-safe.
+  uint64_t resident_bytes() const;
+  Spiller& spiller();
   // Returns the memory that counts for maxmemory, which includes the search indexes. Thread-safe.
   uint64_t charged_bytes() const;
   uint64_t index_bytes() const;

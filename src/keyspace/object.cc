@@ -10,6 +10,7 @@
 #include "base/thresholds.h"
 #include "keyspace/body.h"
 #include "keyspace/memory.h"
+#include "keyspace/tier/stub.h"
 #include "keyspace/types/field_expiries.h"
 #include "keyspace/types/type.h"
 
@@ -17,8 +18,6 @@ namespace kiwi::keyspace {
 namespace {
 
 constexpr size_t kShortKeyMax = 0xffff;
-// A key above this size is huge: copying or hashing it costs far more than the price of an element.
-constexpr size_t kUsualKeyMax = 8 << 10;
 
 // The hash and the slot of a huge key, each plus 1, or 0 until it is first needed. Readers fill it
 // in while they share the stripe lock.
@@ -39,7 +38,7 @@ uint64_t Remembered(std::atomic<uint64_t>& word, FunctionRef<uint64_t()> compute
 // Returns the bytes that follow the key. A huge key has room for any inline value. Otherwise a
 // command could make the value grow and shrink with each argument, and copy the key every time.
 size_t BytesAfterKey(size_t key_size, size_t value_size) {
-  if (key_size <= kUsualKeyMax) [[likely]]
+  if (key_size <= Object::kUsualKeyMax) [[likely]]
     return value_size;
   return std::max(value_size, kInlineValueMax) + sizeof(KeyMemo);
 }
@@ -85,11 +84,15 @@ Object* Object::New(const Shape& shape, std::string_view key, size_t value_size)
   return object;
 }
 
-void Object::Free(Object* object) { std::free(object); }
+void Object::Free(Object* object) {
+  if (object->cold()) [[unlikely]]
+    object->ReleaseStub();
+  std::free(object);
+}
 
 bool Object::ReuseAs(const Shape& shape, size_t value_size) {
   const size_t key_bytes = key_size();
-  if (KeyOffsetFor(FlagsFor(shape, key_bytes)) != KeyOffset()) return false;
+  if (cold() || KeyOffsetFor(FlagsFor(shape, key_bytes)) != KeyOffset()) return false;
   if (value_size != value_size_ &&
       AllocationSize(SizeFor(shape, key_bytes, value_size)) != node_bytes()) {
     return false;
@@ -98,8 +101,10 @@ bool Object::ReuseAs(const Shape& shape, size_t value_size) {
   return true;
 }
 
-Body* Object::body() const {
-  if (!has_body()) return nullptr;
+Body* Object::body() const { return has_body() ? Resident().own_body() : nullptr; }
+
+Body* Object::own_body() const {
+  if ((flags_ & (kBodyFlag | kColdFlag)) != kBodyFlag) return nullptr;
   Body* body;
   std::memcpy(&body, data() + ValueOffset(), sizeof(body));
   return body;
@@ -144,7 +149,9 @@ uint16_t Object::Slot() const {
 }
 
 size_t Object::memory_bytes() const {
-  const Body* beside = body();
+  if (cold()) [[unlikely]]
+    return stub().memory_bytes;
+  const Body* beside = own_body();
   return FootprintOf(node_bytes()) + (beside != nullptr ? beside->memory_bytes() : 0);
 }
 

@@ -14,6 +14,7 @@ namespace kiwi::keyspace {
 
 class Body;
 class FieldExpiries;
+struct Stub;
 
 enum class Type : uint8_t {
 #define KIWI_ROW(name) k##name,
@@ -33,6 +34,9 @@ constexpr bool HasPassed(int64_t at_ms, int64_t now_ms) {
 
 // A key and its value. Read-only outside keyspace/. A pointer to an Object is valid only while the
 // key's stripe is locked, and only until the key's next change, which may move the object.
+//
+// With tiering, an object may be a stub, whose value is on disk (tier/stub.h). That changes no
+// result, but value() and body() may then wait for the disk.
 class Object {
  public:
   Object(const Object&) = delete;
@@ -59,10 +63,14 @@ class Object {
   // Returns the earliest expiry time of the key and its fields, or kNoExpiry.
   int64_t due_at_ms() const { return has_expiring_fields() ? DueOfHashMs() : expire_at_ms(); }
   bool ExpiredAt(int64_t now_ms) const { return may_expire() && HasPassed(ends_at_ms(), now_ms); }
-  size_t memory_bytes() const;  // including the body, if there is one
+  size_t memory_bytes() const;  // including the body, and as if the value were resident
+  bool cold() const { return (flags_ & kColdFlag) != 0; }  // true for a stub
   Access access() const { return Access::FromBits(access_.load(std::memory_order_relaxed)); }
 
   // --- for keyspace/ only ---
+
+  // A key above this size is huge: copying or hashing it costs far more than an element's price.
+  static constexpr size_t kUsualKeyMax = 8 << 10;
 
   // Prefetches the first two cache lines, which hold a short key with a short value.
   void Prefetch() const {
@@ -83,7 +91,9 @@ class Object {
 
   // Allocates an object and copies the key into it. The caller must fill in the value.
   static Object* New(const Shape& shape, std::string_view key, size_t value_size);
-  static void Free(Object* object);  // does not free the body
+  // Returns a stub for `object`, whose value the row holds. Its key must not be huge.
+  static Object* NewStub(const Object& object, uint64_t row, size_t row_bytes);
+  static void Free(Object* object);  // does not free own_body()
   // Returns the size that New would allocate.
   static size_t SizeFor(const Shape& shape, size_t key_size, size_t value_size);
 
@@ -97,10 +107,14 @@ class Object {
   uint8_t encoding() const { return type_encoding_ >> 4; }
   bool raw() const { return (flags_ & kRawFlag) != 0; }
   void set_raw() { flags_ |= kRawFlag; }
-  std::string_view value() const { return {data() + ValueOffset(), value_size_}; }
+  std::string_view value() const {
+    const Object& holder = Resident();
+    return {holder.data() + holder.ValueOffset(), holder.value_size_};
+  }
   char* mutable_value() { return data() + ValueOffset(); }
   bool has_body() const { return (flags_ & kBodyFlag) != 0; }
-  Body* body() const;  // null for an inline value
+  Body* body() const;      // null for an inline value
+  Body* own_body() const;  // null for a stub too, so it never loads
   void set_body(Body* body);
   // Returns null unless has_expiring_fields().
   const FieldExpiries* field_expiries() const {
@@ -111,6 +125,13 @@ class Object {
   // do not name it may ask for them any number of times. `seed` must be that of the keyspace.
   uint64_t KeyHash(uint64_t seed) const;
   uint16_t Slot() const;
+  Stub& stub() const;  // Requires cold().
+  // Returns this object, or else the copy that holds a stub's value.
+  const Object& Resident() const {
+    if (cold()) [[unlikely]]
+      return Loaded();
+    return *this;
+  }
   void NoteAccess(Access access) const {
     if (access_.load(std::memory_order_relaxed) != access.bits()) {
       access_.store(access.bits(), std::memory_order_relaxed);
@@ -123,6 +144,7 @@ class Object {
   static constexpr uint8_t kLongKeyFlag = 4;  // a 4-byte length precedes the key
   static constexpr uint8_t kBodyFlag = 8;
   static constexpr uint8_t kExpiringFieldsFlag = 16;
+  static constexpr uint8_t kColdFlag = 32;
 
   Object(const Shape& shape, size_t key_size, size_t value_size);
   static uint8_t FlagsFor(const Shape& shape, size_t key_size);
@@ -130,6 +152,8 @@ class Object {
     return ((flags & kExpiryFlag) ? 8u : 0u) + ((flags & kLongKeyFlag) ? 4u : 0u);
   }
 
+  const Object& Loaded() const;
+  void ReleaseStub();  // Frees the row and the attached copy.
   const FieldExpiries* ExpiriesOfBody() const;
   // Returns the end of the allocation, where a huge key keeps its KeyMemo.
   char* End() const;

@@ -63,7 +63,7 @@ void Prefetch::RunElements(Places places) const {
   size_t count = 0;
   for (size_t i = 0; i < places.size(); ++i) {
     if (places[i] == nullptr || keys_[i].hashes.element == 0) continue;
-    const Body* const body = (*places[i])->body();
+    const Body* const body = (*places[i])->own_body();
     if (body != nullptr) searches[count++] = {.body = body, .hash = keys_[i].hashes.element};
   }
   for (int step = 0; step < Body::kPrefetchSteps; ++step) {

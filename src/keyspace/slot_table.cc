@@ -8,9 +8,9 @@
 #include <vector>
 
 #include "base/check.h"
-#include "keyspace/body.h"
 #include "keyspace/memory.h"
 #include "keyspace/mover.h"
+#include "keyspace/tier/stub.h"
 
 #if defined(__SSE2__)
 #include <emmintrin.h>
@@ -161,10 +161,7 @@ SlotTable::SlotTable(SlotTable&& other) noexcept
 
 SlotTable::~SlotTable() {
   ForEachLeaf(0, [](uint64_t, Leaf& leaf) {
-    for (size_t i = 0; i < leaf.count(); ++i) {
-      const BodyRef body(leaf.at(i)->body());
-      Object::Free(leaf.at(i));
-    }
+    for (size_t i = 0; i < leaf.count(); ++i) FreeDetached()(leaf.at(i));
     Leaf::Free(&leaf);
     return true;
   });

@@ -55,6 +55,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   const uint64_t resident = memory::ResidentBytes();
   const uint64_t private_bytes = memory::PrivateBytes();
   const uint64_t dataset = keyspace_.memory_bytes();
+  const uint64_t resident_dataset = keyspace_.resident_bytes();
   rows.Gauges({"kiwi_memory_bytes",
                "Memory allocated by the program, resident in RAM, private (resident without the "
                "program's code), and used by the keyspace."},
@@ -72,7 +73,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   if (!rows.in_info()) return;
 
   const uint64_t peak = RecordPeak(used);
-  const uint64_t overhead = used - std::min(used, dataset);
+  const uint64_t overhead = used - std::min(used, resident_dataset);
   uint64_t unset = 0;
   startup_bytes_.compare_exchange_strong(unset, overhead);
   const uint64_t startup = startup_bytes_.load();
@@ -85,7 +86,7 @@ void MemoryMonitor::AddStats(metrics::Report& out) {
   rows.Field("used_memory_startup", startup);
   rows.Field("used_memory_dataset", dataset);
   rows.Field("used_memory_dataset_perc",
-             metrics::Value::Percent(dataset, used > startup ? used - startup : used));
+             metrics::Value::Percent(resident_dataset, used > startup ? used - startup : used));
   rows.Field("allocator_allocated", used);
   rows.Field("allocator_active", allocator.active);
   rows.Field("allocator_resident", allocator.resident);

@@ -26,6 +26,7 @@
 #include "keyspace/feature_level.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/tier/spiller.h"
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/message.h"
@@ -36,6 +37,7 @@
 #include "request/batch_runner.h"
 #include "request/blocking.h"
 #include "request/command_kind.h"
+#include "request/fetcher.h"
 #include "request/internal_write.h"
 #include "request/once.h"
 #include "request/request_path.h"
@@ -159,6 +161,8 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   if (may_block == MayBlock::kNo && watch_.WillSync(entry)) [[unlikely]]
     return WouldWait();
   may_block_ = may_block;
+  if (tier_ != nullptr) [[unlikely]]
+    KIWI_RETURN_IF_ERROR(AwaitTier());
   std::string_view records = entry.bytes();
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
@@ -186,10 +190,30 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   }
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
+  if (tier_ != nullptr && tier_->options().mode != keyspace::SpillMode::kIdlest) [[unlikely]]
+    keyspace_->spiller().SpillAll();
   // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
   // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
   return status;
+}
+
+Status Applier::AwaitTier() {
+  KeepWithinTier();
+  if (!tier_->store().failed()) return {};
+  if (may_block_ == MayBlock::kNo) return WouldWait();
+  if (path_ == nullptr) return keyspace_->spiller().Relieve();
+  runtime::System()
+      .Never(path_->node.runtime().stopping())
+      .Poll([this] { return keyspace_->spiller().Relieve().ok(); }, {100ms, 100ms});
+  return {};
+}
+
+// Whoever adds memory spills, if the background thread has fallen behind.
+void Applier::KeepWithinTier() {
+  keyspace::Spiller& spiller = keyspace_->spiller();
+  spiller_falls_behind_ = spiller.Exceeds(tier_->options().memory_bytes);
+  if (spiller_falls_behind_ && may_block_ == MayBlock::kYes) (void)spiller.Relieve();
 }
 
 // A write was admitted when the memory of earlier ones had gone back to the kernel. A replay lacks
@@ -198,7 +222,7 @@ void Applier::ReturnFreedMemory() {
   constexpr int kWaitMsMax = 100;
   if (keyspace_->Get(&keyspace::KeyspaceOptions::apply_growth_limit) == 0) return;
   static const uint64_t limit = memory::LimitBytes();
-  const uint64_t bytes = keyspace_->memory_bytes();
+  const uint64_t bytes = tier_ == nullptr ? keyspace_->memory_bytes() : keyspace_->resident_bytes();
   if (std::max(bytes, data_bytes_at_purge_) - std::min(bytes, data_bytes_at_purge_) < limit / 64)
     return;
   if (memory::ResidentBytes() > limit / 2) {
@@ -266,6 +290,11 @@ bool Applier::ApplyInternal(ApplyPosition& position, InternalWrite& write) {
   const std::vector<std::string_view> args(write.args().begin(), write.args().end());
   const Command* const command = CommandTable::Get().Find(args);
   KIWI_CHECK(command != nullptr, "an internal write that the table does not know");
+  if (tier_ != nullptr) [[unlikely]] {
+    CallFetch fetch(keyspace_, may_block_);
+    fetch.AddCall(command, args, write.db());
+    if (!fetch.Run()) return false;
+  }
   std::string text;
   ReplyWriter reply(&text, 2);
   if (!RunWrite(position, *command, args, static_cast<uint64_t>(write.db()), reply, nullptr))
@@ -290,7 +319,11 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
   std::string_view records = all.substr(progress_.replayed);
   size_t not_prefetched = records.size();
   for (;; progress_.replayed = all.size() - records.size()) {
-    if (records.size() <= not_prefetched) not_prefetched = PrefetchRecords(records);
+    if (records.size() <= not_prefetched) {
+      const std::optional<size_t> left = PrefetchRecords(records);
+      if (!left) return WouldWait();
+      not_prefetched = *left;
+    }
     const std::string_view rest = records;
     if (!reader_.Next(&records)) return reader_.status();
     if (reader_.kind() == raft::RecordKind::kGuard) {
@@ -435,7 +468,10 @@ ReplyWriter Applier::DiscardedReply() {
 
 // Prefetches the keys of the first few records. Returns the size in bytes of the records that were
 // not prefetched.
-size_t Applier::PrefetchRecords(std::string_view records) {
+std::optional<size_t> Applier::PrefetchRecords(std::string_view records) {
+  // Prefetch takes no locks, so it must not run beside the spiller.
+  if (tier_ != nullptr) [[unlikely]]
+    return FetchRecords(records);
   keyspace::Prefetch prefetch(*keyspace_);
   while (!prefetch.full() && ahead_.Next(&records)) {
     const raft::CommandRecord& record = ahead_.command();
@@ -446,6 +482,22 @@ size_t Applier::PrefetchRecords(std::string_view records) {
   }
   prefetch.Run();
   return records.size();
+}
+
+std::optional<size_t> Applier::FetchRecords(std::string_view records) {
+  CallFetch fetch(keyspace_, may_block_);
+  const auto add = [&fetch](const raft::CommandRecord& record) {
+    fetch.AddCall(CommandTable::Get().Find(record.args), record.args,
+                  static_cast<int64_t>(record.db));
+  };
+  for (size_t count = 0; count < kMaxBatchRequests && !fetch.full() && ahead_.Next(&records);
+       ++count) {
+    if (ahead_.kind() == raft::RecordKind::kCommand) add(ahead_.command());
+    if (ahead_.kind() != raft::RecordKind::kTransaction) continue;
+    const raft::TransactionRecord& transaction = ahead_.transaction();
+    for (size_t i = 0; i < transaction.command_count; ++i) add(transaction.commands[i]);
+  }
+  return fetch.Run() ? std::optional(records.size()) : std::nullopt;
 }
 
 Status Applier::ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record) {
@@ -603,7 +655,11 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   const uint64_t records_version = last_digest_.records_version;  // DigestOfUser has just read it.
   size_t prefetched = pass.applied;
   for (; pass.applied < pass.next; ++pass.applied) {
-    if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
+    if (pass.applied == prefetched) {
+      const std::optional<size_t> end = PrefetchRequests(batch, pass.applied);
+      if (!end) return false;
+      prefetched = *end;
+    }
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
     // Passing the batch delays its reply until any woken clients are served. A blocking command
     // that found nothing has no reply yet, so pass null for it.
@@ -620,6 +676,8 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
 void Applier::EndRecord(Batch* cause) {
   keyspace_->TellRecordApplied();
   ServeBlocked(cause);
+  if (tier_ != nullptr) [[unlikely]]
+    KeepWithinTier();
   if (may_block_ == MayBlock::kNo) return;
   checkpointer_->GiveWay();
   keyspace::DocumentListener* const indexes = keyspace_->document_listener();
@@ -639,7 +697,9 @@ void Applier::ServeBlocked(Batch* cause) {
 
 // Prefetches the keys of the requests from index `first` on. Returns the index of the first request
 // that was not prefetched.
-size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
+std::optional<size_t> Applier::PrefetchRequests(const Batch& batch, size_t first) {
+  if (tier_ != nullptr) [[unlikely]]
+    return FetchRequests(batch, first);
   // Skip prefetching for a single request, because it would not speed up the lookup. A script is
   // the exception: the prefetch overlaps with the script's startup.
   const Request& head = batch.requests[first];
@@ -665,6 +725,21 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   }
   prefetch.Run();
   return i;
+}
+
+// The Fetcher has run before the batch was proposed, but values may have been spilled since.
+std::optional<size_t> Applier::FetchRequests(const Batch& batch, size_t first) {
+  CallFetch fetch(keyspace_, may_block_);
+  size_t i = first;
+  for (; i < batch.pass.next && !fetch.full(); ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state == RequestState::kExec) {
+      fetch.AddQueue(request.transaction->queue, request.db);
+    } else if (request.state != RequestState::kAnswered) {
+      fetch.AddCall(request.command, batch.ArgsOf(request), request.db);
+    }
+  }
+  return fetch.Run() ? std::optional(i) : std::nullopt;
 }
 
 bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& request) {

@@ -26,6 +26,7 @@
 #include "commands/core/deferred_reply.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/tier/tier.h"
 #include "keyspace/uploads.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/forwarding.h"
@@ -166,6 +167,7 @@ class Applier final : public raft::StateMachine {
   // after each command, transaction or script. `cause` is the batch that proposed the record, or
   // null.
   void EndRecord(Batch* cause);
+  void KeepWithinTier();
   const keyspace::Records& records() const { return keyspace_->records(); }
   // Returns acl::UserDigest. Every batch is guarded by one, so the last result is cached.
   uint64_t DigestOfUser(std::string_view user);
@@ -181,9 +183,10 @@ class Applier final : public raft::StateMachine {
   std::string RefuseBanned(const Request& exec) const;
   // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
   // fallen behind, so the next change of a key may have to write checkpoint data first, or the
-  // search indexes have, so the next record may have to wait for them.
+  // search indexes or the spiller have, so the next record may have to wait for them.
   bool MustLeave() const {
-    return may_block_ == MayBlock::kNo && (checkpointer_->FallsBehind() || IndexesFallBehind());
+    return may_block_ == MayBlock::kNo &&
+           (checkpointer_->FallsBehind() || IndexesFallBehind() || spiller_falls_behind_);
   }
   bool IndexesFallBehind() const;
   // Returns the command table entry for a logged write. Returns null if the write is invalid, in
@@ -192,8 +195,15 @@ class Applier final : public raft::StateMachine {
   // Returns a writer for replies that will be discarded, because no client on this node is waiting
   // for them. The writer drops the large parts of a reply.
   resp::ReplyWriter DiscardedReply();
-  size_t PrefetchRequests(const Batch& batch, size_t first);
-  size_t PrefetchRecords(std::string_view records);
+  // Waits while the cold store cannot be written and the resident data are far above their limit.
+  // Without clients, returns the store's error instead.
+  Status AwaitTier();
+  // These prepare the next few requests or records, and return where to call them again. They
+  // return nullopt if the thread would have to block and must not.
+  std::optional<size_t> PrefetchRequests(const Batch& batch, size_t first);
+  std::optional<size_t> PrefetchRecords(std::string_view records);
+  std::optional<size_t> FetchRequests(const Batch& batch, size_t first);
+  std::optional<size_t> FetchRecords(std::string_view records);
   bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
   bool ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
                   resp::ReplyWriter& reply);
@@ -209,6 +219,7 @@ class Applier final : public raft::StateMachine {
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
 
   keyspace::Keyspace* const keyspace_;
+  keyspace::Tier* const tier_ = keyspace::Tier::Get();  // Null while tiering is off.
   keyspace::Checkpointer* const checkpointer_;
   datadir::SnapshotKeeper* const snapshots_;
   // These fields are unset if the applier has no clients, as in an offline replay.
@@ -226,6 +237,7 @@ class Applier final : public raft::StateMachine {
   // The node's apply lock guards the following fields.
   raft::EntryTime clock_;  // The time of the last applied entry.
   MayBlock may_block_ = MayBlock::kYes;
+  bool spiller_falls_behind_ = false;
   Progress progress_;
   EventAppender events_{keyspace_};
   std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;

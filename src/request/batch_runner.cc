@@ -267,6 +267,9 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
       !command.Is(commands::Special::kPublish)) {
     return Step::kEndPass;
   }
+  if (keyspace::Tier::Get() != nullptr) [[unlikely]] {
+    if (const auto step = path_.fetcher.Await(batch, request)) return *step;
+  }
   if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
       command.Is(commands::Special::kMigrate) || command.spec->detached) {
     if (const auto step = path_.admission.AdmitRead(batch, request)) return *step;

@@ -621,7 +621,7 @@ constexpr CommandSpec kTransactionCommands[] = {
     Spec("watch", nullptr, -2, kTransactionFlags | kFast | kNoMulti | kAllowBusy, AllKeys(kKeyRO),
          {"key...", "2.2.0", "O(1) for every key.",
           "Makes the next EXEC fail if any of these keys changes."},
-         {.special = Special::kWatch}),
+         {.special = Special::kWatch, .ignores_value = commands::Always}),
     Spec("unwatch", nullptr, 1, kTransactionFlags | kFast | kAllowBusy, kNoKeys,
          {"", "2.2.0", "O(1)", "Forgets all watched keys."}, {.special = Special::kUnwatch}),
 };

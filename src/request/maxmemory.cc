@@ -141,8 +141,13 @@ Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* b
       stats_(stats),
       random_(EntropySeed()) {}
 
+uint64_t Evictor::LimitInForce() const {
+  return pressure_->LimitInForce(
+      static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory)));
+}
+
 uint64_t Evictor::limit() const {
-  const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+  const uint64_t maxmemory = LimitInForce();
   const uint64_t cut = pressure_->cut_bytes();
   if (const uint64_t cap = pressure_->cap_bytes(); cap != 0 && cap < maxmemory)
     return std::clamp(maxmemory - std::min(maxmemory, cut), cap / 2, cap);
@@ -192,8 +197,7 @@ bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
 // The memory may be reserved by writes or uploads in flight, whose keys become evictable once they
 // are applied. Some of those writes may even have been applied since the eviction began.
 bool Evictor::IsHopeless(const Outcome& outcome, uint64_t bytes, uint64_t changes) const {
-  const auto maxmemory = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
-  return outcome.exhausted && outcome.bytes == 0 && !budget_->FitsAlone(maxmemory, bytes) &&
+  return outcome.exhausted && outcome.bytes == 0 && !budget_->FitsAlone(LimitInForce(), bytes) &&
          !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
          keyspace_->changes() == changes;
 }

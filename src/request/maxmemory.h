@@ -136,7 +136,8 @@ class Evictor {
   // Element i is the number of evictable keys in the stripes 0 to i.
   using KeyTotals = std::array<uint64_t, keyspace::kStripeCount>;
 
-  // Returns maxmemory, less what memory pressure takes off it.
+  uint64_t LimitInForce() const;  // See MemoryLimiter::limit_bytes.
+  // Returns the limit in force, less what memory pressure takes off it.
   uint64_t limit() const;
   Outcome Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) KIWI_REQUIRES(mu_);
   KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
@@ -200,10 +201,11 @@ class MemoryLimiter {
   // Returns true if memory in use plus reserved memory exceeds maxmemory.
   bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
 
-  // Returns maxmemory, which is 0 if there is no limit.
-  uint64_t limit_bytes() const {
+  // Both return 0 if there is no limit. The limit in force is below maxmemory if the tier is full.
+  uint64_t maxmemory() const {
     return static_cast<uint64_t>(keyspace_->Get(&keyspace::KeyspaceOptions::maxmemory));
   }
+  uint64_t limit_bytes() const { return pressure_->LimitInForce(maxmemory()); }
   MemoryBudget& budget() { return budget_; }
   memory::DatabaseUsage& databases() { return databases_; }
   Evictor& evictor() { return evictor_; }

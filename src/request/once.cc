@@ -199,7 +199,7 @@ std::vector<std::string_view> RefusedOnceArgs(Args logged, std::string_view refu
 
 bool IsReceipt(const keyspace::Object& object) {
   keyspace::StringScratch scratch;
-  return object.type() == keyspace::Type::kString &&
+  return object.type() == keyspace::Type::kString && !object.cold() &&
          keyspace::StringBytes(object, scratch).starts_with(kReceiptMagic);
 }
 

@@ -156,12 +156,12 @@ void RequestPath::AddStats(const net::LoopPool& loops, metrics::Report& out) {
   }
 
   const metrics::Rows limit(out, metrics::kInfoMemory | metrics::kPageRuntime);
-  limit.Bytes("maxmemory", memory.limit_bytes());
+  limit.Bytes("maxmemory", memory.maxmemory());
   limit.With("eviction", memory.evictor().enabled() ? "yes" : "no")
       .Gauge({"kiwi_maxmemory_bytes",
               "Value of maxmemory; 0 if there is no limit. The label shows whether keys are "
               "evicted at the limit."},
-             memory.limit_bytes());
+             memory.maxmemory());
   memory.databases().AddStats(out);
 }
 

@@ -10,6 +10,7 @@
 #include "request/blocking.h"
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
+#include "request/fetcher.h"
 #include "request/maxmemory.h"
 #include "request/parked_batches.h"
 #include "request/peer_requests.h"
@@ -67,6 +68,7 @@ struct RequestPath {
                   &breaker, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
         access(&keyspace, &node, &reads),
+        fetcher(&keyspace, &recorder),
         scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
@@ -99,6 +101,7 @@ struct RequestPath {
   Admission admission;
   ReadPath reads;
   KeyspaceAccess access;
+  Fetcher fetcher;
   ScriptRunner scripts;
   TransactionRunner transactions;
   PeerLookups lookups;

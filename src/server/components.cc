@@ -127,6 +127,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                                       .stats = &stats,
                                       .backpressure = &backpressure,
                                       .dispatcher = &dispatcher,
+                                      .fetch_waits = &path.fetcher.waits(),
                                       .node = &engine->node(),
                                       .clock = clock}),
       data_files(&engine->node(), &engine->snapshots()),
@@ -175,6 +176,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       defragmenter(engine.get(), &channel, clock),
       pressure_control(&pressure, engine.get(), &path.memory, &defragmenter, &peer_calls,
                        CacheCapacity(options, *config)),
+      tier_control(engine.get(), &pressure),
       client_evictor(&registry, &client_settings, &path.memory, &stats),
       cron(this) {
   if (cluster) {

@@ -34,6 +34,7 @@
 #include "request/memory/event_trimmer.h"
 #include "request/memory/pressure_control.h"
 #include "request/memory/reclaimer.h"
+#include "request/memory/tier_control.h"
 #include "request/request_path.h"
 #include "request/stats.h"
 #include "search/node/service.h"
@@ -133,6 +134,7 @@ struct Components {
   memory::AccessReporter access_reporter;
   memory::Defragmenter defragmenter;
   memory::PressureControl pressure_control;
+  memory::TierControl tier_control;
   memory::ClientEvictor client_evictor;
   Cron cron;
   ServerConditions conditions{this};

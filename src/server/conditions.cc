@@ -213,6 +213,7 @@ void ServerConditions::Check(health::ConditionList& out) {
     out.Check(kMaxmemory, DescribeMemory());
   }
   out.Check(kMemoryPressure, parts_.pressure.Describe());
+  parts_.tier_control.CheckConditions(Evicts(), out);
   const bool pauses_all = parts_.dispatcher.pause_mode() == request::PauseMode::kAll;
   out.Check(
       kPaused,
@@ -279,13 +280,16 @@ std::string ServerConditions::DescribeStalledThreads() {
 
 // A cache is always near its limit, so with an evicting policy only OOM replies raise the
 // condition. They occur if the policy finds no key to evict.
+bool ServerConditions::Evicts() const {
+  return parts_.path.memory.evictor().enabled() &&
+         parts_.clock->MonotonicNs() >= eviction_fails_until_ns_;
+}
+
 std::string ServerConditions::DescribeMemory() const {
-  const uint64_t limit = parts_.path.memory.limit_bytes();
+  const uint64_t limit = parts_.path.memory.maxmemory();
   if (limit == 0) return {};
   const uint64_t used = parts_.engine->keyspace().charged_bytes();
-  const bool evicts = parts_.path.memory.evictor().enabled() &&
-                      parts_.clock->MonotonicNs() >= eviction_fails_until_ns_;
-  if (used < limit / 10 * 9 || evicts) return {};
+  if (used < limit / 10 * 9 || Evicts()) return {};
   return fmt::format(
       "the data take {} of a maxmemory of {}, and no key may be evicted, so writes that do not fit "
       "are refused",

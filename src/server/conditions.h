@@ -27,6 +27,7 @@ class ServerConditions {
 
  private:
   void Measure() KIWI_EXCLUDES(mu_);
+  bool Evicts() const;
   std::string DescribeMemory() const;
   std::string DescribeStalledThreads();
 

@@ -10,6 +10,7 @@
 #include "datadir/identity.h"
 #include "datadir/options.h"
 #include "raft/node/node_options.h"
+#include "request/memory/tier_control.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::server {
@@ -47,10 +48,15 @@ std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions&
   const bool has_peers = values[config::IndexOf("raft.port")].number != 0;
   const bool scratch_in_memory = has_peers && storage::ScratchTakesMemory(disk.dir);
   auto data_bytes = static_cast<uint64_t>(values[config::IndexOf("maxmemory")].number);
-  if (contained) {
-    const uint64_t derived = CacheMaxmemory(*limit, scratch_in_memory);
+  const uint64_t tier_bytes = config::ReadValues(memory::TierRows, values).memory_bytes;
+  if (contained || tier_bytes != 0) {
+    const uint64_t derived =
+        tier_bytes != 0 ? keyspace::TierOptions::kUsualDataPerByte * std::min(tier_bytes, kDataMax)
+                        : CacheMaxmemory(*limit, scratch_in_memory);
     defaults.push_back({"maxmemory", std::to_string(derived)});
     if (data_bytes == 0) data_bytes = derived;
+  }
+  if (contained && tier_bytes == 0) {
     // When the size of the values changes, sparse pages can take as much memory as the data.
     defaults.push_back({"storage.activedefrag", "yes"});
     defaults.push_back({"storage.active-defrag-ignore-bytes", std::to_string(*limit / 32 + 1)});
@@ -70,12 +76,23 @@ std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions&
 
 // Writes stop at 90 % of the container, so one unit must fit into the rest. The setting is
 // replicated, and the smallest voter decides (cluster/membership/cluster_config.h).
-void AddGrowthLimit(std::vector<config::DerivedDefault>* defaults) {
+void AddGrowthLimit(uint64_t tier_bytes, std::vector<config::DerivedDefault>* defaults) {
   constexpr uint64_t kContainerBytesMax = uint64_t{4} << 30;
   const std::optional<uint64_t> limit = memory::CgroupLimitBytes();
-  if (limit && *limit <= kContainerBytesMax)
+  if (limit && *limit <= kContainerBytesMax) {
     defaults->push_back(
         {"storage.apply-growth-limit", std::to_string(std::bit_floor(*limit / 16 * 4 / 3))});
+  } else if (tier_bytes != 0) {
+    // The limit would otherwise follow maxmemory, which may be several times the memory.
+    defaults->push_back({"storage.apply-growth-limit", "512mb"});
+  }
+}
+
+// Spilling frees values all over the heap, and leaves their pages sparse if their sizes change.
+void AddTierDefaults(uint64_t tier_bytes, std::vector<config::DerivedDefault>* defaults) {
+  if (tier_bytes == 0) return;
+  defaults->push_back({"storage.activedefrag", "yes"});
+  defaults->push_back({"storage.active-defrag-ignore-bytes", std::to_string(tier_bytes / 8 + 1)});
 }
 
 }  // namespace
@@ -92,7 +109,9 @@ std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config:
   const bool is_image = values[config::IndexOf("runtime.container")].number != 0;
   if (is_image && !configured("dir")) disk.dir = ".";
   std::vector<config::DerivedDefault> defaults = CacheDefaults(disk, values, configured);
-  AddGrowthLimit(&defaults);
+  const uint64_t tier_bytes = config::ReadValues(memory::TierRows, values).memory_bytes;
+  AddGrowthLimit(tier_bytes, &defaults);
+  AddTierDefaults(tier_bytes, &defaults);
   if (!is_image) return defaults;
   defaults.push_back({"dir", "."});
   defaults.push_back({"bind", "* -::*"});

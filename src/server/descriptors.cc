@@ -82,10 +82,10 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
     reserved += 2 * static_cast<int64_t>(links);
   }
   if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
-  if (!options->engine.cache_mode()) {
-    // There is one storage backend for the log, one for the state and, in a cluster, one for an
-    // incoming snapshot. Together they get at most half of the open file limit.
-    const int64_t backends = options->cluster ? 3 : 2;
+  // There is one storage backend for the log, one for the state and, in a cluster, one for an
+  // incoming snapshot. The cold store is another. Together they get at most half of the limit.
+  const int64_t durable = options->engine.cache_mode() ? 0 : options->cluster ? 3 : 2;
+  if (const int64_t backends = durable + (options->tier.memory_bytes != 0); backends != 0) {
     const int64_t tables =
         std::min<int64_t>(options->engine.max_open_files, limit / 2 / backends - kBackendFiles);
     options->engine.max_open_files = static_cast<int>(std::max(tables, kMinTables));

@@ -460,7 +460,7 @@ constexpr CommandSpec kFaultCommands[] = {
          {.special = Special::kFault}),
     Spec("fault.disk", Disk, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
          {"(FAIL-SYNC | FAIL-ALL-SYNCS | LIE-SYNC | LIE-ALL-SYNCS | SPACE-LEFT | SLOW-SYNC-MS | "
-          "FLIP-READS | PATHS | CLEAR) value",
+          "SLOW-READ-MS | FLIP-READS | PATHS | CLEAR) value",
           "7.0.0", "O(1)",
           "Makes the disk under this server fail, lie, fill up or slow down, for tests."},
          {.special = Special::kFault}),

@@ -235,6 +235,7 @@ void ApplyDispatchOptions(const request::DispatchOptions& options, Components* p
 
 ServerOptions MakeServerOptions(const Config& config) {
   ServerOptions options;
+  options.tier = config.Read(memory::TierRows);
   options.member = config.Read(membership::MemberRows);
   options.audit = config.Read(acl::AuditRows);
   options.acceptor = config.Read(AcceptorRows);
@@ -424,6 +425,7 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(raft::NodeRows);
   table->Add(raft::TimeoutRows);
   table->Add(datadir::DataDirRows);
+  table->Add(memory::TierRows);
   table->Add(keyspace::SettingRows);
   table->Add(datadir::KeySourceRows);
   table->Add(backup::SaveRows);
@@ -463,6 +465,7 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
            backup::FindPersistenceConflicts(values),
            connection::FindConflicts(read(connection::PriorityRows)),
            FindConflicts(read(FaultRows)),
+           memory::FindConflicts(read(memory::TierRows)),
        }) {
     std::ranges::copy(found, std::back_inserter(conflicts));
   }

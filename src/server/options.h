@@ -21,6 +21,7 @@
 #include "monitoring/otlp_exporter.h"
 #include "net/tls/store.h"
 #include "request/breaker.h"
+#include "request/memory/tier_control.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
 
@@ -31,6 +32,7 @@ class Server;
 // The options as they were at startup.
 struct ServerOptions {
   datadir::DataDirOptions engine;
+  memory::TierSettings tier;
   membership::MemberOptions member;
   // Absent if the node can never have peers.
   std::optional<membership::ClusterOptions> cluster;

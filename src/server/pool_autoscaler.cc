@@ -207,6 +207,16 @@ scheduler::Observation PoolAutoscaler::Observe() {
     o.loop_delay_sum_us += delay_us;
     response_us = std::max(response_us, state.TakeResponseUs());
   });
+  // A few dozen clients that wait for a slow disk make a short queue of short tasks, so count the
+  // time in the queue too.
+  const uint64_t fetches = sources_.fetch_waits->count;
+  const uint64_t fetch_ns = sources_.fetch_waits->ns;
+  if (fetches != fetches_) {
+    const uint64_t mean_us = (fetch_ns - fetch_ns_) / (fetches - fetches_) / 1000;
+    response_us = std::max(response_us, static_cast<int64_t>(mean_us));
+  }
+  fetches_ = fetches;
+  fetch_ns_ = fetch_ns;
   // If no batch has finished since the last sample, reuse the previous response time as long as
   // requests are in flight.
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;

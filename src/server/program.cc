@@ -328,6 +328,9 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { Restart(restart_args); };
+  ExitDeadline deadline;
+  const Result<keyspace::Tier::Handle> tier = memory::OpenTier(options.tier, options.engine);
+  if (!tier.ok()) return Fail(tier.status());
   backup::Adoption adoption(&config, search::ReplayIndexCommand, &clock);
   Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, adoption, options, &clock);
   if (!engine.ok()) return Fail(engine.status());
@@ -340,7 +343,6 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (options.cluster)
     membership::WarnIfNotListening(*options.cluster, options.acceptor.listener.bind, &resolver);
 
-  ExitDeadline deadline;
   std::atomic<bool> hurried{false};
   std::atomic<bool> commanded{false};
   Server server(options, std::move(*engine), &config, &clock,

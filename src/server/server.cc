@@ -160,6 +160,7 @@ Status Server::StartComponents() {
   // Start the span exporter before replaying the Raft log. Otherwise the replay would trace each
   // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
+  KIWI_RETURN_IF_ERROR(parts_.tier_control.Start());
   raft::Node& node = parts_.engine->node();
   KIWI_RETURN_IF_ERROR(node.runtime().StartTimers());
   if (parts_.cluster) node.driver().Hold();

@@ -203,6 +203,7 @@ void Components::AddStats(metrics::Report& out) {
   engine->AddStats(out);
   reclaimer.AddStats(out);
   defragmenter.AddStats(out);
+  tier_control.AddStats(out);
   feed.AddStats(
       registry, [this] { return membership.roster.Describe(); }, clock->MonotonicNs() / 1'000'000,
       out);

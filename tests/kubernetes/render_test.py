@@ -84,11 +84,12 @@ def test_the_chart_passes_lint_and_renders_the_manifests():
     ("resources.limits.memory=4G", ["2549mb"], "19Gi"), ("resources.limits.memory=4000000000", ["2549mb"], "19Gi"),
     ("resources.limits.memory=256Mi", ["64mb"], "10Gi"), ("resources.limits=null", [], "10Gi"),
     ("config.maxmemory=1gb,persistence.size=3Gi", ["1gb"], "3Gi"), ("config.maxmemory=0", ["0"], "10Gi"),
-    ("cache=true", [], None)])
+    ("cache=true", [], None), ("tiering=true", ["5120mb"], "46Gi"), ("tiering=true,cache=true", [], None)])
 def test_maxmemory_and_the_volume_follow_the_memory_limit_unless_they_are_set(values, maxmemory, volume):
     text = succeeded(helm("template", CHART, "--set", values))
     assert re.findall(r"^ +maxmemory (.*)", text, re.M) == maxmemory
     assert re.findall(r"^ +storage: (.*)", text, re.M) == ([volume] if volume else [])
+    assert re.findall(r"^ +storage.tier-memory (.*)", text, re.M) == (["1024mb"] if "tiering" in values else [])
 
 
 @with_helm

@@ -19,10 +19,10 @@ namespace {
 constexpr size_t kLabelBytesMax = 1024;
 
 // Indexed by the position of the Section's bit.
-constexpr std::array<std::string_view, 19> kSectionTitles = {
+constexpr std::array<std::string_view, 20> kSectionTitles = {
     "Server",  "TLS",     "Clients",      "Memory",     "Persistence",  "Stats",   "Replication",
     "CPU",     "Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace",
-    "Runtime", "Raft",    "Health",       "History",    "Sentinel"};
+    "Runtime", "Tiering", "Raft",         "Health",     "History",      "Sentinel"};
 static_assert(kInfoSections == (1u << kSectionTitles.size()) - 1);
 
 size_t BitOf(Sections section) { return static_cast<size_t>(std::countr_zero(section)); }

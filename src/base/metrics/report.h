@@ -56,15 +56,16 @@ enum Section : uint32_t {
   kInfoCluster = 1u << 12,
   kInfoKeyspace = 1u << 13,
   kInfoRuntime = 1u << 14,
-  kInfoRaft = 1u << 15,  // Also shown by RAFT.STATUS. INFO prefixes each field name with "raft_".
-  kInfoHealth = 1u << 16,
-  kInfoHistory = 1u << 17,
-  kInfoSentinel = 1u << 18,  // Only on the Sentinel port.
-  kPageRuntime = 1u << 19,
-  kPageRaft = 1u << 20,
-  kPageStorage = 1u << 21,
-  kPageShard = 1u << 22,
-  kPageOverview = 1u << 23,  // Only for the status page.
+  kInfoTiering = 1u << 15,
+  kInfoRaft = 1u << 16,  // Also shown by RAFT.STATUS. INFO prefixes each field name with "raft_".
+  kInfoHealth = 1u << 17,
+  kInfoHistory = 1u << 18,
+  kInfoSentinel = 1u << 19,  // Only on the Sentinel port.
+  kPageRuntime = 1u << 20,
+  kPageRaft = 1u << 21,
+  kPageStorage = 1u << 22,
+  kPageShard = 1u << 23,
+  kPageOverview = 1u << 24,  // Only for the status page.
 };
 using Sections = uint32_t;  // A set of Section bits.
 inline constexpr Sections kInfoSections = kPageRuntime - 1;

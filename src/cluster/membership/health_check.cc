@@ -282,7 +282,7 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   list_.Check(kStorageFailed,
               If(failed, "the Raft log cannot be written: " + status.storage_error));
   list_.Check(kDiskFull,
-              If(!failed && node.short_of_space(),
+              If(!failed && node.short_of_space() && !node.cold_store_failed(),
                  "writes that add data are refused: " + status.storage_error),
               {.remedy = node.checkpoints().disk_full() ? kDiskFull.remedy : kLogFull.remedy});
   list_.Check(

@@ -218,6 +218,8 @@ bool WithoutKey(Context& ctx) {
   kHandler(ctx);
   return true;
 }
+// The CommandTraits::ignores_value of a command whose arguments do not matter.
+inline bool Always(Args /*args*/) { return true; }
 // Appends the positions of the keys. Also appends kUnnamedKeys if the call reads keys that are not
 // among its arguments; such a call locks all stripes. Returns false if the arguments are malformed.
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
@@ -392,6 +394,9 @@ struct CommandTraits {
   // Set for a read whose `cost` is NoCost, but which cannot defer a long reply. Returns true if the
   // call does little work however large the value is. The caller must have checked the arity.
   bool (*is_bounded)(Args) = nullptr;
+  // Returns true if the call reads none of the values that its keys have, so that cold ones need
+  // not be fetched. Null: it may read them all. The caller must have checked the arity.
+  bool (*ignores_value)(Args) = nullptr;
   KeyEvents events = {};
   Effect effect = nullptr;  // If null, Redis replicas get the command as it was sent.
   Redact redact = nullptr;  // Null if no argument is a secret.

@@ -97,6 +97,7 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (!MayUseSlots(keyspace, command, call.args)) [[unlikely]]
     return reply.Error(kSlotMovingError);
   const int index = static_cast<int>(call.db);
+  const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
   const auto run = [&](keyspace::Db& db) {
     Context context = ContextOf(keyspace, db, call, reply);
     if (!IsAlwaysAffordable(command) && !Afford(command, call.args, db, call.budget)) [[unlikely]] {

@@ -247,6 +247,7 @@ class Sorter {
     items_.reserve(slots);
     Item& item = items_.emplace_back(Item{.element = std::string(element)});
     if (!sorts_) return;
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
     StringScratch scratch;
     std::optional<std::string_view> value = element;
     if (args_.by) {
@@ -311,6 +312,7 @@ void ReplyValues(Context& ctx, std::span<const Item> items, std::span<const Patt
   ctx.reply.Array(items.size() * gets.size());
   for (const Item& item : items) {
     for (const Pattern& get : gets) {
+      const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
       const Object* const object = get.Find(ctx.db, item.element, meter);
       if (meter.exceeded()) {
         bound.TakeBack();
@@ -333,6 +335,7 @@ void ReplyValues(Context& ctx, std::span<const Item> items, std::span<const Patt
 bool VisitValues(const Db& db, std::string_view element, std::span<const Pattern> gets,
                  PatternMeter& meter, FunctionRef<void(std::string_view)> visit) {
   for (const Pattern& get : gets) {
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
     StringScratch scratch;
     const std::string_view value = get.Value(db, element, scratch, meter).value_or("");
     meter.Add({.work = CopyWork(value.size()), .growth = ElementGrowth(value.size())});

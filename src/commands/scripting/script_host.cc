@@ -25,6 +25,8 @@
 #include "keyspace/feature_level.h"
 #include "keyspace/json/path.h"
 #include "keyspace/records.h"
+#include "keyspace/tier/spiller.h"
+#include "keyspace/tier/tier.h"
 #include "keyspace/write_checksum.h"
 
 namespace kiwi::commands {
@@ -236,11 +238,17 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
   has_written_ |= command->Is(kWrite);
   const Observer observer = g_observer.load(std::memory_order_relaxed);
   const uint64_t start = observer == nullptr ? 0 : Ticks::Now();
-  if (command->Is(kWrite) && ctx_.db.access().feature_level >= keyspace::kLevelOfVersion12) {
-    RunMeasured(*command, args, reply);
-  } else {
-    Run(*command, args, reply);
+  {
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
+    if (command->Is(kWrite) && ctx_.db.access().feature_level >= keyspace::kLevelOfVersion12) {
+      RunMeasured(*command, args, reply);
+    } else {
+      Run(*command, args, reply);
+    }
   }
+  // A write makes its values resident, and a script that may write keeps all others from spilling.
+  if (command->Is(kWrite) && keyspace::Tier::Get() != nullptr) [[unlikely]]
+    (void)ctx_.keyspace.spiller().Relieve(0, keyspace::Spiller::Stripes::kAllHeldExclusively);
   if (observer == nullptr) return true;
   const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
   observer({*command, args, db_, elapsed_ns, reply.buffer()});

@@ -195,6 +195,12 @@ bool SetNeedsNoDigest(Args args) {
   return args.size() < 5 || !SetOptions(args).comparison.value_or(Comparison()).of_digest;
 }
 
+bool SetIgnoresValue(Args args) {
+  if (args.size() == 3) return true;
+  const ValueOptions options = SetOptions(args);
+  return !options.get && !options.comparison;
+}
+
 // Returns the key flags of SET. As in Redis, the option GET needs read permission even in a
 // malformed call.
 uint16_t KeyFlagsOfSet(Args args) {
@@ -906,23 +912,26 @@ constexpr CommandSpec kStringCommands[] = {
          {.growth = GrowthOfSet,
           .no_op = {StoresNothing, HasCondition},
           .is_short = SetNeedsNoDigest,
+          .ignores_value = SetIgnoresValue,
           .events = {'$', "set", EventRule::kSets},
           .effect = EffectOfSet}),
     Spec("setex", Setex, 4, kWrite | kDenyOom | kCheap, OneKey(kKeyOW | kKeyUpdate),
          {"key seconds value", "2.0.0", "O(1)",
           "Stores a string that expires after a number of seconds."},
          {.growth = GrowthOfSet,
+          .ignores_value = Always,
           .events = {'$', "set", EventRule::kSets},
           .effect = effects::Strings}),
     Spec("psetex", Psetex, 4, kWrite | kDenyOom | kCheap, OneKey(kKeyOW | kKeyUpdate),
          {"key milliseconds value", "2.6.0", "O(1)",
           "Stores a string that expires after a number of milliseconds."},
          {.growth = GrowthOfSet,
+          .ignores_value = Always,
           .events = {'$', "set", EventRule::kSets},
           .effect = effects::Strings}),
     Spec("setnx", Setnx, 3, kWrite | kDenyOom | kFast, OneKey(kKeyOW | kKeyInsert),
          {"key value", "1.0.0", "O(1)", "Stores a string only if the key does not exist."},
-         {.no_op = {IsThere}, .events = {'$', "set"}}),
+         {.no_op = {IsThere}, .ignores_value = Always, .events = {'$', "set"}}),
     Spec("get", Get, 2, kReadOnly | kFast, kReadsKey,
          {"key", "1.0.0", "O(1)", "Returns the string under a key."}),
     Spec("getset", Getset, 3, kWrite | kDenyOom | kFast, kReadsAndUpdatesKey,
@@ -963,6 +972,7 @@ constexpr CommandSpec kStringCommands[] = {
          {"(key value)...", "1.0.1", "O(N) where N is the number of keys",
           "Stores several strings at once: all or none."},
          {.tips = "request_policy:multi_shard response_policy:all_succeeded",
+          .ignores_value = Always,
           .events = {'$', "set", EventRule::kSets}}),
     Spec("msetex", Msetex, -4, kWrite | kDenyOom | kCheap | kMovableKeys,
          {.key_specs = kMsetexKeys, .find_keys = FindMsetexKeys},
@@ -971,13 +981,14 @@ constexpr CommandSpec kStringCommands[] = {
           "9.1.0", "O(N) where N is the number of keys",
           "Stores several strings at once, with a condition and one expiry."},
          {.tips = "request_policy:multi_shard response_policy:all_succeeded",
+          .ignores_value = Always,
           .events = {'$', "set", EventRule::kSets},
           .effect = effects::Strings}),
     Spec("msetnx", Msetnx, -3, kWrite | kDenyOom | kCheap,
          {.keys = {1, -1, 2}, .key_flags = kKeyOW | kKeyInsert},
          {"(key value)...", "1.0.1", "O(N) where N is the number of keys",
           "Stores several strings at once, only if none of the keys exists."},
-         {.events = {'$', "set"}}),
+         {.ignores_value = Always, .events = {'$', "set"}}),
     Spec("getrange", Getrange, 4, kReadOnly | kCheap, kReadsKey,
          {"key start end", "2.4.0", "O(N) where N is the length of the answer",
           "Returns the part of a string between two positions."}),

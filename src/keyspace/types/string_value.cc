@@ -142,7 +142,7 @@ std::optional<int64_t> StringAsInt(const Object& object) {
 }
 
 void StringSet(Db& db, std::string_view key, std::string_view value, int64_t expire_at_ms) {
-  Edit edit(db, key);
+  Edit edit(db, key, Edit::OldValue::kIgnored);
   if (const auto number = ParseCanonical(value); number.has_value()) {
     PutInt(edit, *number, expire_at_ms);
   } else if (value.size() <= kInlineValueMax) {
@@ -164,7 +164,7 @@ void StringSet(Db& db, std::string_view key, std::string_view value, int64_t exp
 }
 
 void StringSetInt(Db& db, std::string_view key, int64_t value, int64_t expire_at_ms) {
-  Edit edit(db, key);
+  Edit edit(db, key, Edit::OldValue::kIgnored);
   PutInt(edit, value, expire_at_ms);
 }
 

@@ -263,6 +263,23 @@ function showCache(now, oldest) {
   ]]);
 }
 
+function showTiering(now, oldest) {
+  const limit = now.sum('kiwi_tier_limit_bytes');
+  byId('tiered').hidden = !limit;
+  if (!limit) return;
+  const size = kind => now.sum('kiwi_tier_bytes', {kind});
+  const loads = kind => count(now.rate(oldest, 'kiwi_tier_loads_total', {kind}));
+  setRows('tiering', [[
+    `${(100 * size('resident') / (size('resident') + size('cold'))).toFixed(1)} %`,
+    bytes(size('used')),
+    bytes(limit),
+    bytes(size('disk')),
+    loads('fetch'),
+    loads('blocking'),
+    count(now.rate(oldest, 'kiwi_tier_spills_total')),
+  ]]);
+}
+
 function showPools(now) {
   setRows('pools', ['network', 'storage'].map(runtime => {
     const figure = name => now.sum(`kiwi_runtime_${name}`, {runtime});
@@ -311,6 +328,7 @@ function show(now) {
   showShards(now);
   showRequests(now, scrapes.at(-2) ?? now, scrapes[0]);
   showCache(now, scrapes[0]);
+  showTiering(now, scrapes[0]);
   showPools(now);
   showFaults(now);
   answeredMs = Date.now();

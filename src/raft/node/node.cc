@@ -195,6 +195,7 @@ std::string Node::storage_error() const {
   if (!status.ok())
     return "the disk is full; enlarge it, or remove other files: " + status.ToString();
   if (!short_of_space()) return {};
+  if (cold_store_failed()) return "the cold store cannot be written; see storage.tier-dir";
   return checkpoints_.disk_full()
              ? "the disk is almost out of space; enlarge it, remove other files, or delete keys"
              : "the Raft log is near raft.log-max-bytes, and checkpoints, which shorten it, fail";

@@ -133,8 +133,12 @@ class Node {
   bool storage_failed() const { return driver_.storage_failed(); }
   // Returns true while disk or log space is so low that writes that add data are refused.
   bool short_of_space() const {
-    return checkpoints_.disk_full() || (checkpoints_.failed() && checkpoints_.log_crowded());
+    return checkpoints_.disk_full() || (checkpoints_.failed() && checkpoints_.log_crowded()) ||
+           cold_store_failed();
   }
+  // Whether the state machine cannot move data out of memory, which counts as short_of_space.
+  bool cold_store_failed() const { return cold_store_failed_.load(std::memory_order_relaxed); }
+  void set_cold_store_failed(bool failed) { cold_store_failed_ = failed; }
   // Returns the reason for storage_failed or short_of_space, or an empty string.
   std::string storage_error() const;
 
@@ -222,6 +226,7 @@ class Node {
   std::function<bool()> has_listeners_ = [] { return false; };
   Peers* peers_ = nullptr;
   std::atomic<bool> stopped_clean_{false};
+  std::atomic<bool> cold_store_failed_{false};
   DamageStats damage_;
 
   runtime::Runtime runtime_;

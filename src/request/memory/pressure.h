@@ -70,6 +70,14 @@ class Pressure {
   // The size at which eviction must aim so that the data fit the smallest member; 0: any.
   uint64_t cap_bytes() const { return cap_bytes_.load(std::memory_order_relaxed); }
   void SetCap(uint64_t bytes) { cap_bytes_ = bytes; }
+  // The size of the data, cold or not, at which this node's tier is full; 0 while it has room.
+  uint64_t tier_capacity() const { return tier_capacity_.load(std::memory_order_relaxed); }
+  void SetTierCapacity(uint64_t bytes) { tier_capacity_ = bytes; }
+  // Returns the lower of `maxmemory` and the tier's capacity, or 0 if neither is set.
+  uint64_t LimitInForce(uint64_t maxmemory) const {
+    const uint64_t capacity = tier_capacity();
+    return capacity != 0 && (maxmemory == 0 || capacity < maxmemory) ? capacity : maxmemory;
+  }
   // Says how this node's own pressure affects clients. Returns an empty string if it does not.
   std::string Describe() const KIWI_EXCLUDES(mu_);
 
@@ -88,6 +96,7 @@ class Pressure {
   std::atomic<int64_t> credit_{0};  // The bytes left until the next sample.
   std::atomic<bool> high_{false};
   std::atomic<uint64_t> cap_bytes_{0};
+  std::atomic<uint64_t> tier_capacity_{0};
   // These two include the reports of the other members.
   std::atomic<Verdict> verdict_{Verdict::kAdmit};
   std::atomic<uint64_t> cut_bytes_{0};

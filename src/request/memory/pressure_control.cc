@@ -5,6 +5,7 @@
 
 #include "base/clock.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/tier/tier.h"
 #include "request/engine.h"
 
 namespace kiwi::memory {
@@ -46,7 +47,9 @@ void PressureControl::Tick() {
   // Users of a durable node count on keeping everything that fits into maxmemory, unless the
   // container is too small for that.
   const bool oversized = limiter_.limit_bytes() > container_bytes_ / 4 * 3;
-  const bool may_cut = (!engine_.disk().persistent() || oversized) && limiter_.evictor().enabled();
+  // A tier spills instead, because evicting its idlest keys would free almost no memory.
+  const bool may_cut = (!engine_.disk().persistent() || oversized) &&
+                       limiter_.evictor().enabled() && keyspace::Tier::Get() == nullptr;
   const Pressure::Report report =
       pressure_.Tick({.defragmenting = defragmenter_.percent() != 0,
                       .data_bytes = engine_.keyspace().charged_bytes(),
@@ -65,7 +68,7 @@ void PressureControl::UpdateCap() {
     differ = differ || bytes != capacity_bytes_;
   }
   // Once the last large member has stopped, the cap must last until maxmemory has followed.
-  const uint64_t maxmemory = limiter_.limit_bytes();
+  const uint64_t maxmemory = limiter_.maxmemory();
   const bool lasts =
       std::exchange(last_maxmemory_, maxmemory) == maxmemory && pressure_.cap_bytes() == least;
   const uint64_t cap =

@@ -492,6 +492,7 @@ class LocalQuery {
     const int64_t end_ns = QueryClockNs() + kChangedNsMax;
     for (std::string& key : std::exchange(*keys, {})) {
       if (options_.held == nullptr && QueryClockNs() > end_ns) return TooMuchChanged();
+      const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
       const Object* const object = db.FindNoTouch(keys->emplace_back(std::move(key)));
       if (object == nullptr || !IsCovered(schema_, *object) || unserved_[object->Slot()]) continue;
       db.NoteAllFields(*object);
@@ -530,6 +531,7 @@ class LocalQuery {
       held_.try_emplace(key, stop_);
       return stop_.status();
     }
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
     const bool by_cursor = options_.held == nullptr && object->has_body() &&
                            *bytes + object->memory_bytes() > kMaxBytesAtOnce;
     *bytes += held_.try_emplace(key, db, *object, &wanted_, by_cursor, stop_)

@@ -82,6 +82,13 @@ bool FinishRecord(EVP_CIPHER_CTX* context) {
   return EVP_CipherFinal_ex(context, unused.data(), &written) == 1;
 }
 
+Result<SecretKey> RandomSecret() {
+  SecretKey key;
+  if (RAND_priv_bytes(key.bytes.data(), static_cast<int>(key.bytes.size())) != 1)
+    return CipherError(StatusCode::kIo, "OpenSSL cannot draw a random key");
+  return key;
+}
+
 Result<std::string> WrapKey(const MasterKey& master, const SecretKey& data_key) {
   KIWI_ASSIGN_OR_RETURN(const CipherContext context,
                         NewContext(EVP_aes_256_wrap(), master.secret, kEncrypt));
@@ -125,6 +132,11 @@ Result<MasterKey> MasterKey::Parse(std::string_view hex) {
   return key;
 }
 
+Result<MasterKey> MasterKey::Random() {
+  KIWI_ASSIGN_OR_RETURN(const SecretKey secret, RandomSecret());
+  return MasterKey{.secret = secret};
+}
+
 Result<SecretKey> MasterKey::Unwrap(std::string_view wrapped) const {
   KIWI_CHECK(wrapped.size() == kWrappedKeyBytes, "a wrapped key has a fixed size");
   KIWI_ASSIGN_OR_RETURN(const CipherContext context,
@@ -143,9 +155,7 @@ Result<SecretKey> MasterKey::Unwrap(std::string_view wrapped) const {
 }
 
 Result<std::unique_ptr<Sealer>> Sealer::Create(const MasterKey& master) {
-  SecretKey data_key;
-  if (RAND_priv_bytes(data_key.bytes.data(), static_cast<int>(data_key.bytes.size())) != 1)
-    return CipherError(StatusCode::kIo, "OpenSSL cannot draw a random key");
+  KIWI_ASSIGN_OR_RETURN(const SecretKey data_key, RandomSecret());
   std::unique_ptr<Sealer> sealer(new Sealer);
   sealer->master_id_ = master.id;
   KIWI_ASSIGN_OR_RETURN(sealer->wrapped_key_, WrapKey(master, data_key));

@@ -48,6 +48,8 @@ struct MasterKey {
   // Parses 64 hexadecimal digits. Returns kConfig for any other input. The error message does not
   // quote the input, because it is secret.
   static Result<MasterKey> Parse(std::string_view hex);
+  // Returns a key that exists only in this process, and has no id. Returns kIo if OpenSSL fails.
+  static Result<MasterKey> Random();
   // Decrypts and returns the data key in `wrapped`. Returns kCorruption if `wrapped` was altered.
   Result<SecretKey> Unwrap(std::string_view wrapped) const;
 

@@ -69,6 +69,11 @@ void FileFaults::SlowSyncs(std::chrono::milliseconds delay) {
   sync_delay_ = delay;
 }
 
+void FileFaults::SlowReads(std::chrono::milliseconds delay) {
+  MutexLock lock(mu_);
+  read_delay_ = delay;
+}
+
 void FileFaults::FlipReadBits(uint64_t one_in) {
   MutexLock lock(mu_);
   flip_one_in_ = one_in;
@@ -79,7 +84,7 @@ void FileFaults::Clear() {
   paths_.clear();
   fail_ = lie_ = {};
   space_limited_ = false;
-  sync_delay_ = std::chrono::milliseconds(0);
+  sync_delay_ = read_delay_ = std::chrono::milliseconds(0);
   flip_one_in_ = 0;
 }
 
@@ -118,13 +123,15 @@ Status FileFaults::Set(std::string_view fault, std::string_view value) {
     }
   } else if (fault == "slow-sync-ms") {
     SlowSyncs(std::chrono::milliseconds(std::min<uint64_t>(number, 60000)));
+  } else if (fault == "slow-read-ms") {
+    SlowReads(std::chrono::milliseconds(std::min<uint64_t>(number, 60000)));
   } else if (fault == "flip-reads") {
     FlipReadBits(number);
   } else {
     return {StatusCode::kInvalidArgument,
             "unknown fault '" + std::string(fault) +
                 "'; known: fail-sync, fail-all-syncs, lie-sync, lie-all-syncs, space-left, "
-                "slow-sync-ms, flip-reads, paths, clear"};
+                "slow-sync-ms, slow-read-ms, flip-reads, paths, clear"};
   }
   return {};
 }
@@ -162,6 +169,15 @@ uint64_t FileFaults::TakeSpace(uint64_t bytes) {
   const uint64_t fits = std::min(bytes, space_left_);
   space_left_ -= fits;
   return fits;
+}
+
+void FileFaults::BeforeRead(std::string_view path) {
+  std::chrono::milliseconds delay{0};
+  {
+    MutexLock lock(mu_);
+    if (Concerns(path)) delay = read_delay_;
+  }
+  if (delay.count() > 0) std::this_thread::sleep_for(delay);
 }
 
 void FileFaults::AfterRead(std::string_view path, char* bytes, size_t size) {
@@ -482,6 +498,7 @@ Status FaultInjectionFs::Sync(const Handle& handle) {
 
 Result<size_t> FaultInjectionFs::Read(const Handle& handle, uint64_t offset, size_t size,
                                       char* out) {
+  faults_.BeforeRead(handle.path);
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
   KIWI_ASSIGN_OR_RETURN(const size_t read, handle.node->Read(offset, size, out));

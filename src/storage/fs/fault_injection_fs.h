@@ -44,7 +44,7 @@ class FileFaults {
 
   explicit FileFaults(uint64_t seed) : random_(seed) {}
 
-  // Restricts sync faults and read bit flips to files whose path contains `text`, for example
+  // Restricts the faults of syncs and reads to files whose path contains `text`, for example
   // ".log".
   void OnlyPathsWith(std::string text);
   // Makes `count` consecutive syncs fail, starting with the nth sync from now.
@@ -58,14 +58,15 @@ class FileFaults {
   void LimitSpace(uint64_t bytes_left);
   void UnlimitSpace();
   void SlowSyncs(std::chrono::milliseconds delay);
+  void SlowReads(std::chrono::milliseconds delay);
   // Makes each read flip one bit with a probability of 1 / `one_in`.
   void FlipReadBits(uint64_t one_in);
   void Clear();
 
   // Sets a fault by name, for FAULT.DISK. Examples: "fail-sync" 3, "fail-all-syncs" 1, "lie-sync"
-  // 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "flip-reads" 100,
-  // "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with a message that
-  // lists the valid names.
+  // 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "slow-read-ms" 5,
+  // "flip-reads" 100, "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with
+  // a message that lists the valid names.
   Status Set(std::string_view fault, std::string_view value);
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
@@ -75,6 +76,7 @@ class FileFaults {
   SyncOutcome BeforeSync(std::string_view path);
   // Returns how many of `bytes` still fit under LimitSpace, and counts them as used.
   uint64_t TakeSpace(uint64_t bytes);
+  void BeforeRead(std::string_view path);  // Applies the delay of SlowReads.
   void AfterRead(std::string_view path, char* bytes, size_t size);
 
  private:
@@ -95,6 +97,7 @@ class FileFaults {
   bool space_limited_ KIWI_GUARDED_BY(mu_) = false;
   uint64_t space_left_ KIWI_GUARDED_BY(mu_) = 0;
   std::chrono::milliseconds sync_delay_ KIWI_GUARDED_BY(mu_){0};
+  std::chrono::milliseconds read_delay_ KIWI_GUARDED_BY(mu_){0};
   uint64_t flip_one_in_ KIWI_GUARDED_BY(mu_) = 0;
   uint64_t syncs_ KIWI_GUARDED_BY(mu_) = 0;
   Random random_ KIWI_GUARDED_BY(mu_);

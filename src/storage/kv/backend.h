@@ -36,6 +36,7 @@ class FaultInjectionFs;
 enum class Profile {
   kLog,    // The Raft log: little memory, frequent syncs, and short-lived entries.
   kState,  // Keyspace checkpoints: pre-compressed rows, written in key order.
+  kCold,   // The cold store: rows that are written in key order, and read one by one.
 };
 
 struct BackendOptions {

@@ -121,7 +121,9 @@ Status ManagedBackend::Sync() {
 }
 
 Status ManagedBackend::RecordCleanup(Status status) {
-  if (status.code() == StatusCode::kNoSpace) compaction_due_ = true;
+  // Reads wait for Resume, and clients wait for those of the cold store, which compacts by itself.
+  if (status.code() == StatusCode::kNoSpace && options_.profile != Profile::kCold)
+    compaction_due_ = true;
   return failure_.Record(std::move(status));
 }
 

@@ -78,6 +78,9 @@ struct EngineKind {
 //
 // For the adapters of RocksDB and LevelDB, whose APIs are nearly identical.
 
+// With Profile::kCold, a table of deletions spans all keys, so each read would search it.
+inline constexpr int kBloomBitsPerKey = 10;
+
 template <typename Slice>
 Slice ToSlice(std::string_view s) {
   return Slice(s.data(), s.size());

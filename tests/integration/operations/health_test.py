@@ -88,6 +88,8 @@ ELSEWHERE = {
     "recovered-after-power-cut": "durability/crashed_machines_test.py",
     "recovering": "shards/recovery_job_test.py",
     "repairing": "durability/repair_test.py",
+    "tier-failed": "limits/tiering_test.py",
+    "tier-full": "limits/tiering_test.py",
     "second-leader": "../unit/raft/node/node_leader_test.cc",
     "standby-votes": "cluster/standby_test.py",
     "stop-pending": "cluster/planned_stop_test.py",

@@ -12,6 +12,8 @@
 #include "cluster/shards/node/local_shard.h"
 #include "cluster/shards/plan/health.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/tier/spiller.h"
+#include "keyspace/tier/tier.h"
 
 namespace kiwi::shards {
 
@@ -40,6 +42,11 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->charged_bytes())};
+  // The planner compares this with sizes of data, most of which a tier keeps on disk.
+  if (keyspace::Tier::Get() != nullptr) {
+    const uint64_t capacity = local_.keyspace->spiller().EstimateCapacity();
+    vitals.memory = {capacity, capacity - std::min(capacity, local_.keyspace->charged_bytes())};
+  }
   // If `evicts` is set, the planner counts all of the node's data as free space. So set it only if
   // at least half of the data is evictable; a few keys with a TTL are not enough.
   vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;

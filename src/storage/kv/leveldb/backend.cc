@@ -3,6 +3,7 @@
 #include <leveldb/comparator.h>
 #include <leveldb/db.h>
 #include <leveldb/env.h>
+#include <leveldb/filter_policy.h>
 #include <leveldb/iterator.h>
 #include <leveldb/options.h>
 #include <leveldb/table.h>
@@ -621,6 +622,11 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   native.max_open_files = options.max_open_files;
   static const PlainIndexKeys plain_index_keys;
   if (options.profile == Profile::kLog) native.comparator = &plain_index_keys;
+  if (options.profile == Profile::kCold) {
+    static const auto* const bloom = leveldb::NewBloomFilterPolicy(kBloomBitsPerKey);
+    native.filter_policy = bloom;
+    native.max_file_size = 32 << 20;  // Reopening a table for a read would be slow.
+  }
   native.compression = leveldb::kNoCompression;
   return native;
 }

@@ -2,6 +2,7 @@
 #include <rocksdb/cache.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
+#include <rocksdb/filter_policy.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/options.h>
 #include <rocksdb/sst_file_reader.h>
@@ -286,6 +287,12 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   if (options.profile == Profile::kState) {
     native.level_compaction_dynamic_level_bytes = true;
     table.block_size = 16 << 10;
+  } else if (options.profile == Profile::kCold) {
+    native.level_compaction_dynamic_level_bytes = true;
+    native.allow_concurrent_memtable_write = false;
+    // Start the writeback early, because a container counts dirty pages toward its limit.
+    native.bytes_per_sync = 1 << 20;
+    table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(kBloomBitsPerKey));
   } else {
     // There is only one writer, so concurrent inserts would only add overhead.
     native.allow_concurrent_memtable_write = false;

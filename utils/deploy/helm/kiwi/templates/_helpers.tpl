@@ -200,15 +200,29 @@ spec:
 {{- end }}
 {{- end }}
 
-{{/* Prints how many megabytes of durable data fit the memory limit, or nothing without a limit. A node needs
-1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
-{{- define "kiwi.fittingMegabytes" -}}
+{{/* Prints the memory limit in megabytes, or nothing without a limit. */}}
+{{- define "kiwi.limitMegabytes" -}}
 {{- with $limit := get (.Values.resources.limits | default dict) "memory" }}
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x400 "Mi" 0x100000 "Gi" 0x40000000 "Ti" 0x10000000000 }}
 {{- $unit := regexFind "(k|[KMGT]i|[MGT])$" (toString $limit) }}
 {{- $megabytes := divf (mulf (trimSuffix $unit (toString $limit)) (get $units $unit)) 0x100000 }}
 {{- if lt $megabytes 4.0 }}{{ fail (printf "cannot derive maxmemory from the memory limit %v: write it like 4Gi" $limit) }}{{ end }}
-{{- maxf (divf (subf $megabytes 500) 1.3) (divf $megabytes 4) | int64 }}
+{{- $megabytes }}
+{{- end }}
+{{- end }}
+
+{{/* A node that tiers keeps data in half of its memory (docs/guides/tiering.md). */}}
+{{- define "kiwi.tierMegabytes" -}}
+{{ divf (include "kiwi.limitMegabytes" . | required "tiering needs resources.limits.memory") 2 | int64 }}
+{{- end }}
+
+{{/* Prints how many megabytes of durable data fit the memory limit, or nothing without a limit. Without tiering, a node
+needs 1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
+{{- define "kiwi.fittingMegabytes" -}}
+{{- if .Values.tiering }}
+{{- mul 5 (include "kiwi.tierMegabytes" .) }}
+{{- else }}
+{{- with include "kiwi.limitMegabytes" . }}{{ maxf (divf (subf . 500) 1.3) (divf . 4) | int64 }}{{ end }}
 {{- end }}
 {{- end }}
 
@@ -219,9 +233,9 @@ spec:
 {{- end }}
 {{- end }}
 
-{{/* A node needs 7 * maxmemory + 1 GB of disk (docs/guides/tune.md). */}}
+{{/* A node needs 7 * maxmemory + 1 GB of disk (docs/guides/tune.md), and 2 * maxmemory more for its cold values. */}}
 {{- define "kiwi.fittingVolume" -}}
-{{ divf (mul 7 (include "kiwi.fittingMegabytes" .)) 1024 | ceil | add1 | max 10 }}Gi
+{{ divf (mul (ternary 7 9 (not .Values.tiering)) (include "kiwi.fittingMegabytes" .)) 1024 | ceil | add1 | max 10 }}Gi
 {{- end }}
 
 {{/* The file must not depend on the number of nodes or shards, or scaling would restart the pods. */}}
@@ -265,6 +279,9 @@ aclfile /etc/kiwi/users/users.acl
 {{- end }}
 {{- if .Values.encryption.existingSecret }}
 storage.encryption-key-file /etc/kiwi/encryption/keys
+{{- end }}
+{{- if and .Values.tiering (not (hasKey .Values.config "storage.tier-memory")) }}
+storage.tier-memory {{ include "kiwi.tierMegabytes" . }}mb
 {{- end }}
 {{- with include "kiwi.derivedMaxmemory" . }}
 maxmemory {{ . }}

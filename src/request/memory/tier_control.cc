@@ -1,0 +1,208 @@
+#include "request/memory/tier_control.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/memory_usage.h"
+#include "base/numbers.h"
+#include "keyspace/tier/spiller.h"
+#include "request/apply_watch.h"
+#include "request/engine.h"
+#include "request/once.h"
+#include "storage/fs/filesystem.h"
+#include "storage/fs/process_files.h"
+
+namespace kiwi::memory {
+namespace {
+
+constexpr health::Kind kTierFull = {"tier-full", health::Severity::kDegraded, health::kNoEffect,
+                                    "delete keys, or restart with a higher storage.tier-memory"};
+// The node stays ready, so that clients can still read and delete keys.
+constexpr health::Kind kTierFailed = {
+    "tier-failed", health::Severity::kUnavailable, health::kNoEffect,
+    "repair or enlarge the disk of storage.tier-dir, and the node continues by itself"};
+
+constexpr int64_t kRestartIntervalNsMin = 600'000 * kNsPerMs;
+
+// Restarts the process, unless the last restart for this reason was recent: the disk is then
+// failing, and a node that is down is easier to replace than one that keeps returning.
+void RestartForColdStore(const std::string& dir, const std::function<void()>& restart) {
+  const std::string note = dir + "/restarted";
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  const Result<std::optional<std::string>> last = storage::ReadProcessFile(note);
+  int64_t last_ns = 0;
+  if (last.ok() && *last && ParseInt64(**last, &last_ns) &&
+      now_ns - last_ns < kRestartIntervalNsMin) {
+    KIWI_LOG(kError, "the cold store has failed again, exiting; replace its disk dir={}", dir);
+    return;
+  }
+  (void)storage::WriteProcessFile(note, std::to_string(now_ns));
+  restart();
+}
+
+void AwaitColdStore(FunctionRef<void()> wait) {
+  const request::ApplyWatch::Suspension not_the_record;
+  wait();
+}
+
+void AddLoadStats(const keyspace::TimedCount& loads, const metrics::Rows& rows) {
+  rows.Counter("count",
+               {"kiwi_tier_loads_total",
+                "Values read from the cold store, by kind: fetch (ahead of a command) or blocking "
+                "(while a command holds its locks)."},
+               loads.count.load());
+  rows.Counter("usec",
+               {"kiwi_tier_load_seconds_total", "Time that those reads took.", metrics::kFromUs},
+               loads.ns.load() / 1000);
+}
+
+}  // namespace
+
+config::Rows TierRows(TierSettings& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  return {
+      Bytes("storage.tier-memory", &o.memory_bytes, "0", 0, kUnbounded, 0,
+            "Memory for this node's data. Beyond it, idle values move to disk, and keys stay in "
+            "memory (docs/guides/tiering.md). maxmemory still limits all data. 0: everything stays "
+            "in memory."),
+      Text("storage.tier-dir", &o.dir, "", 0,
+           "Directory for the values that tier-memory moves to disk; empty: the subdirectory cold "
+           "of dir. It is emptied at every start, so it needs no backup."),
+      Enum("storage.tier-spill", &o.mode, "idlest", "idlest|all|all-unfetched", kTestOnly,
+           "Values that move to disk. all: every value, after each log entry. all-unfetched: in "
+           "addition, commands load values while they hold their locks."),
+  };
+}
+
+std::vector<config::Conflict> FindConflicts(const TierSettings& settings) {
+  if (settings.memory_bytes == 0) {
+    if (settings.dir.empty() && settings.mode == keyspace::SpillMode::kIdlest) return {};
+    return {{"storage.tier-memory", "is 0, so the other tier options would have no effect",
+             "a size such as 4gb"}};
+  }
+  const uint64_t bytes_max = LimitBytes() / 4 * 3;
+  if (settings.memory_bytes >= keyspace::TierOptions::kMemoryBytesMin &&
+      settings.memory_bytes <= bytes_max) {
+    return {};
+  }
+  return {{"storage.tier-memory",
+           fmt::format("must be between {} and {}, which is three quarters of this node's memory",
+                       metrics::HumanBytes(keyspace::TierOptions::kMemoryBytesMin),
+                       metrics::HumanBytes(bytes_max)),
+           "half of the memory"}};
+}
+
+Result<keyspace::Tier::Handle> OpenTier(const TierSettings& settings,
+                                        const datadir::DataDirOptions& disk) {
+  if (settings.memory_bytes == 0) return keyspace::Tier::Handle();
+  const std::string dir = settings.dir.empty() ? disk.dir + "/cold" : settings.dir;
+  keyspace::TierOptions options{
+      .memory_bytes = settings.memory_bytes,
+      .store = {.name = disk.log_engine == "leveldb" ? "leveldb" : "rocksdb",
+                .path = dir,
+                .max_open_files = disk.max_open_files,
+                .fault_fs = disk.fault_fs},
+      .mode = settings.mode,
+      .stays = commands::IsReceipt,
+      .await_disk = AwaitColdStore,
+      .restart = nullptr};
+  // A cache has nothing from which to rebuild its data.
+  if (disk.restart_now && !disk.cache_mode())
+    options.restart = [dir, restart = disk.restart_now] { RestartForColdStore(dir, restart); };
+  Result<keyspace::Tier::Handle> tier = keyspace::Tier::Open(std::move(options));
+  if (!tier.ok()) return tier.status().WithContext("cannot open the cold store (storage.tier-dir)");
+  if (storage::ScratchTakesMemory(dir))
+    KIWI_LOG(kWarn, "the cold store is on a file system in memory, so it saves none dir={}", dir);
+  return tier;
+}
+
+TierControl::TierControl(request::Engine* engine, Pressure* pressure)
+    : engine_(*engine),
+      pressure_(*pressure),
+      spiller_thread_("kiwi-spill", &engine->node().runtime(), runtime::Phase::kAfterDrain),
+      watchdog_thread_("kiwi-cold-watch", &engine->node().runtime(), runtime::Phase::kBeforeDrain) {
+}
+
+Status TierControl::Start() {
+  if (tier_ == nullptr) return {};
+  KIWI_RETURN_IF_ERROR(watchdog_thread_.Start(1s, [this] { WatchReads(); }));
+  return spiller_thread_.Start(10ms, [this] { Tick(); });
+}
+
+void TierControl::Tick() {
+  keyspace::Spiller& spiller = engine_.keyspace().spiller();
+  keyspace::ColdStore& store = tier_->store();
+  spiller.set_now_s(static_cast<uint32_t>(engine_.node().running_clock().WallMs() / 1000));
+  if (tier_->options().mode != keyspace::SpillMode::kIdlest) {
+    spiller.SpillAll();
+    if (!store.failed()) (void)store.Flush();
+  }
+  spiller.Survey();
+  const uint64_t target = tier_->options().spill_target_bytes();
+  // Near the container's limit, values give way to whatever else needs the memory.
+  spiller.SpillTo(pressure_.high() ? target / 2 : target);
+
+  const uint64_t floor = spiller.floor_bytes();
+  const uint64_t data = engine_.keyspace().charged_bytes();
+  pressure_.SetTierCapacity(floor <= target ? 0 : data - std::min(data / 2, floor - target));
+  engine_.node().set_cold_store_failed(store.failed());
+}
+
+void TierControl::WatchReads() {
+  constexpr int64_t kReadSecondsMax = 30;
+  if (tier_->store().AgeReads() > kReadSecondsMax)
+    tier_->Abandon({StatusCode::kIo, "a read has not finished within 30 seconds"});
+}
+
+void TierControl::CheckConditions(bool evicts, health::ConditionList& out) const {
+  const Status failure = tier_ != nullptr ? tier_->store().failure() : Status();
+  out.Check(kTierFailed,
+            failure.ok() ? "" : "the cold store cannot be written: " + failure.ToString());
+  const bool full = pressure_.tier_capacity() != 0 && !evicts;
+  out.Check(kTierFull,
+            !full ? ""
+                  : fmt::format("keys, indexes and values that cannot move to disk fill the {} of "
+                                "storage.tier-memory, so writes that add memory are refused",
+                                metrics::HumanBytes(tier_->options().memory_bytes)));
+}
+
+void TierControl::AddStats(metrics::Report& out) const {
+  const metrics::Rows all(out, metrics::kInfoTiering | metrics::kPageStorage);
+  if (!all) return;
+  const bool on = tier_ != nullptr;
+  all.Gauge("tier_memory", {"kiwi_tier_limit_bytes", "Value of tier-memory; 0 if tiering is off."},
+            on ? tier_->options().memory_bytes : 0);
+  const metrics::Rows rows = all.If(on);
+  keyspace::Keyspace& keys = engine_.keyspace();
+  const uint64_t data = keys.memory_bytes();
+  const uint64_t resident = keys.resident_bytes();
+  const auto bytes = [&rows](std::string_view kind, uint64_t value) {
+    rows.With("kind", kind)
+        .Gauge(fmt::format("tier_{}_bytes", kind),
+               {"kiwi_tier_bytes",
+                "Memory that counts toward tier-memory (used), the data in memory (resident), the "
+                "part of that which cannot leave (unspillable), the data that have left (cold), "
+                "and the files of the cold store (disk)."},
+               value);
+  };
+  bytes("used", on ? keys.spiller().used_bytes() : 0);
+  bytes("resident", resident);
+  bytes("unspillable", keys.spiller().unspillable_bytes());
+  bytes("cold", data - std::min(data, resident));
+  bytes("disk", on ? tier_->store().disk_bytes() : 0);
+  rows.Gauge("tier_rows", {"kiwi_tier_rows", "Values in the cold store."},
+             on ? tier_->store().live_rows() : 0);
+  rows.Counter("tier_spills", {"kiwi_tier_spills_total", "Values written to the cold store."},
+               on ? tier_->spills.load() : 0);
+  const keyspace::TimedCount none;
+  AddLoadStats(on ? tier_->fetches : none, rows.With("kind", "fetch", "tier_fetch_"));
+  AddLoadStats(on ? tier_->blocking_loads : none,
+               rows.With("kind", "blocking", "tier_blocking_load_"));
+}
+
+}  // namespace kiwi::memory
