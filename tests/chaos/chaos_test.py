@@ -19,7 +19,7 @@ from testing.cluster import Cluster, wait_equal
 from testing.ctl import succeeded
 from testing.leases import Renewer
 from testing.processes import SPAWN
-from testing.server import FAULTS
+from testing.server import COLD, FAULTS
 from testing.suites import by_depth
 from testing.wait import wait_until
 
@@ -201,6 +201,20 @@ def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
     run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options=options)
     with pytest.raises(NotLinearizable):
         run.check(seconds=4)
+
+
+@pytest.mark.suite("consensus")
+@pytest.mark.timeout(1200)
+def test_a_cold_a_tiered_and_an_untiered_node_agree(tmp_path, seed, pytestconfig):
+    run = Run(tmp_path, seed, nodes=3, without=["restored-backup"])
+    run.cluster.nodes[1].args |= COLD
+    run.cluster.nodes[2].args["storage.tier-memory"] = "16mb"
+    run.start()
+    # Only values that exceed its limit make the tiered node spill, and then those of the clients leave as well.
+    with run.cluster.leader().client() as client:
+        client.pipeline([("SETRANGE", f"ballast:{i}", 4000, "x") for i in range(5000)])
+    run.disturb(pytestconfig.option.seconds or by_depth(60, 600))
+    run.verify()
 
 
 @pytest.mark.suite("consensus")

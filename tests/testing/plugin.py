@@ -21,7 +21,7 @@ from testing.cluster import STEADY, Cluster
 from testing.disturbance import disturbed
 from testing.keys import rotating_keys
 from testing.prober import Prober
-from testing.server import Reference, Server, Supervisor, tail
+from testing.server import COLD, UNFETCHED, Reference, Server, Supervisor, tail
 from testing.shards import Shards
 
 SUPERVISOR = pytest.StashKey[Supervisor]()
@@ -43,6 +43,8 @@ def pytest_addoption(parser):
     add("--disturb", action="store_true", help="slow the syncs of servers, and freeze them now and then")
     add("--dearest", type=int, default=10, help="show the processor time of this many tests")
     add("--encrypt", action="store_true", help="encrypt the data of all servers, and keep rotating their keys")
+    add("--cold", nargs="?", const="fetched", choices=["fetched", "unfetched"],
+        help="let servers move every value to their cold store after each entry")
     add("--probe", action="store_true", help="run the prober in all tests, although it disturbs some")
     add("--tls", action="store_true", help="let servers use TLS, for clients and between nodes")
     add("--seconds", type=float, help="the duration of a long test that runs by the clock (default: by depth)")
@@ -62,6 +64,7 @@ def pytest_configure(config):
     paths.build_dir = config.option.build_dir.resolve()
     suites.depth = config.option.depth
     Server.tls_by_default = config.option.tls
+    Server.cold_args = {"fetched": COLD, "unfetched": UNFETCHED}.get(config.option.cold, {})
     # A shell starts background jobs with SIGINT ignored, and nohup ignores SIGHUP. The programs under test would
     # inherit that.
     if threading.current_thread() is threading.main_thread():

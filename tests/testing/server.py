@@ -40,6 +40,9 @@ REPORT_UNKNOWN = {"network.unknown-outcome": "error"}
 # These pools have room for a long reader, for the applier that waits for it, and for the commands of the test.
 FIXED_POOLS = {"runtime.network-threads-min": 1, "runtime.network-threads-max": 1,
                "runtime.storage-threads-min": 4, "runtime.storage-threads-max": 4}
+# With these options, every value that can leave memory does so after each entry. The second set fetches nothing.
+COLD = {"storage.tier-memory": "1gb", "storage.tier-spill": "all"}
+UNFETCHED = COLD | {"storage.tier-spill": "all-unfetched"}
 LOG_ENGINES = ("segments", "rocksdb", "leveldb")
 
 
@@ -100,6 +103,7 @@ class Server:
     """
 
     tls_by_default = False  # pytest sets it for --tls.
+    cold_args = {}  # pytest sets it for --cold.
     host = "127.0.0.1"
 
     def __init__(self, args=None, *, binary=None, folder=None, port=None, tls=None):
@@ -156,6 +160,8 @@ class Server:
 
     def command_line(self):
         options = {"port": self.port, "bind": self.host, "dir": self.folder, "enable-debug-command": "yes"}
+        if self.binary == paths.kiwi_server() and "storage.tier-memory" not in self.args:
+            options |= self.cold_args
         if self.shares_keys():
             options[KEY_FILE] = self._supervisor.key_file
         if self.tls:

@@ -12,7 +12,7 @@ from testing import paths
 from testing.ctl import ctl, refusal, succeeded
 from testing.keys import KEY_FILE
 from testing.resp import error_of, ok
-from testing.server import Server
+from testing.server import UNFETCHED, Server
 
 RELEASES = sorted((paths.ROOT / "tests" / "golden").iterdir())
 UNPUBLISHED = paths.ROOT / "tests" / "golden" / "0.10.0"
@@ -57,6 +57,12 @@ def test_a_golden_data_directory_opens(folder, start_node, tmp_path):
     ok(node.command("RAFT.CHECKPOINT"))
     node.kill()
     assert_data(node.start(), folder)
+
+
+@pytest.mark.parametrize("release", FROZEN, ids=name_of)
+def test_a_golden_log_replays_with_everything_cold(release, start_node, tmp_path):
+    folder = release / "segments-killed"
+    assert_data(start_node(UNFETCHED, folder=shutil.copytree(folder / "data", tmp_path / "data")), folder)
 
 
 @pytest.mark.parametrize("release", FROZEN, ids=name_of)

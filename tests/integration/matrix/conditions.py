@@ -4,6 +4,7 @@ A condition is entered after the data of a cell are loaded, and left before the 
 """
 
 from testing.resp import info
+from testing.server import COLD, UNFETCHED
 
 BALLAST = b"ballast"  # The names of the keys that fill a cache begin with this.
 BALLAST_DB = 15  # No command of a cell uses this database.
@@ -17,6 +18,7 @@ class Condition:
     """The server is healthy and its client may do everything."""
 
     options = {}  # Both servers start with these options.
+    kiwi_options = {}
     users = ["default"]  # The client of a cell logs in as one of these users.
     needs_one_slot = False
     holds_writes = False
@@ -143,6 +145,13 @@ class Expired(Condition):
         side.pass_time(2)
 
 
+class EverythingCold(Condition):
+    """Every value is in Kiwi's cold store when the command begins."""
+
+    def __init__(self, kiwi_options):
+        self.kiwi_options = kiwi_options
+
+
 CONDITIONS = {
     "none": Condition(),
     "acl": RestrictedUser(),
@@ -154,4 +163,6 @@ CONDITIONS = {
     "cluster_mode": ClusterMode(),
     "expired": Expired(),
     "protected": Protected(),
+    "everything_cold": EverythingCold(COLD),
+    "unfetched": EverythingCold(UNFETCHED),
 }

@@ -23,7 +23,8 @@ MONITOR_LINE = re.compile(r"[\d.]+ \[(\d+) (\S+)\] (.*)", re.DOTALL)
 
 
 def start_kiwi(condition, layout, reader):
-    cluster = Cluster(OPTIONS | KIWI_OPTIONS | condition.options, size=1 if layout == "standalone" else 3).start()
+    options = OPTIONS | KIWI_OPTIONS | condition.options | condition.kiwi_options
+    cluster = Cluster(options, size=1 if layout == "standalone" else 3).start()
     leader = cluster.leader()
     node, other = cluster.followers() or (leader, None)
     replica = Reference()
