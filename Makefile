@@ -150,11 +150,12 @@ bench.cache = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/cache.py
 bench.standby = $(BENCH)/standby.py
 bench.shards = deps/peers.sh && $(BENCH)/shards.py
 bench.traces = deps/peers.sh && $(BENCH)/traces.py $(TRACES)
+bench.tiering = deps/peers.sh kvrocks && $(BUILD_BENCH) workload_load && $(BENCH)/tiering.py
 bench.memory = deps/peers.sh && $(BENCH)/memory.py
 bench.restart = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/restart.py --kiwi-binary $(SERVER)
 bench.runtime = deps/install.sh bench-extra && \
   $(BUILD_BENCH) kiwi-server-plain-queue runtime_load priority_channel_bench && $(BENCH)/runtime.py --build build
 
-bench: $(if $(filter-out peers listeners restart standby,$(NAME)),,npm)
-bench: test-deps programs ## compare with Valkey, Redis and Kvrocks (ARGS=--help; NAME=cluster, replication, listeners, cache, shards, standby, traces, memory, restart or runtime)
+bench: $(if $(filter-out peers listeners restart standby tiering,$(NAME)),,npm)
+bench: test-deps programs ## compare with Valkey, Redis and Kvrocks (ARGS=--help; NAME=cluster, replication, listeners, cache, shards, standby, tiering, traces, memory, restart or runtime)
 	@$(call named,peers) $(ARGS)
