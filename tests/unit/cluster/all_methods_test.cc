@@ -74,8 +74,8 @@ TEST_F(AllMethodsTest, MalformedRequestGetsAnError) {
   for (const Carrier& carrier : carriers) {
     EXPECT_FALSE(carrier.methods.empty()) << carrier.name;
     for (const rpc::Spec& method : carrier.methods) {
-      // The request of this method is a plain string, whose content its reader checks.
-      const bool takes_any = method.name == "members.settings";
+      // The requests of these methods are plain strings, which the carrier cannot check.
+      const bool takes_any = method.name == "members.settings" || method.name == "leader.echo";
       for (const std::string& request : malformed) {
         EXPECT_EQ(Call(carrier, method, request).code(),
                   takes_any ? StatusCode::kOk : StatusCode::kSerialization)
