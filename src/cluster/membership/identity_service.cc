@@ -117,6 +117,16 @@ const raft::Member* FindAsker(const raft::Membership& membership, const NodeView
   return nullptr;
 }
 
+// The streams of a member that has moved connect one by one. Meanwhile, an empty node at its old
+// address must not take its place.
+bool IsRunning(const raft::Transport& transport, raft::NodeId id) {
+  constexpr int64_t kSilentMsMax = 500;
+  return std::ranges::any_of(transport.stats(), [id](const raft::PeerLinkStats& link) {
+    const int64_t silent_ms = link.SilentMs();
+    return link.id == id && (link.connected || (silent_ms >= 0 && silent_ms < kSilentMsMax));
+  });
+}
+
 }  // namespace
 
 IdentityService::IdentityService(const LocalNode& local, raft::Calls* calls,
@@ -629,7 +639,7 @@ Result<JoinToken> IdentityService::Admit(const NodeView& node) {
   raft::Membership membership = local_.node().membership();
   membership.Put(self_);  // A leader that started alone may have no address in its record yet.
   const raft::Member* const known = FindAsker(membership, node);
-  const bool running = known != nullptr && IsConnected(cluster->transport(), known->id);
+  const bool running = known != nullptr && IsRunning(cluster->transport(), known->id);
   KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         identity::Admit(membership, self_.id, node, known, running, kEntropy));
   if (known != nullptr && !IsNumericAddress(known->raft_host)) {

@@ -46,8 +46,9 @@ def silence(node):
 
 
 def stranger(node):
-    """Another node with the same secret has got the old address."""
-    other = Server(SECRET | {"raft.bind": OLD, "raft.port": node.raft_port, "raft.node-id": 9}, tls=node.tls)
+    """A node of another cluster with the same secret has got the old address. An empty one might replace the member."""
+    other = Server(SECRET | {"raft.bind": OLD, "raft.port": node.raft_port, "raft.node-id": 9, "raft.bootstrap": "yes"},
+                   tls=node.tls)
     if node.tls:
         other.args |= certificates.shared_ca().issue("stranger", (OLD, NEW)).server_args()
     other.start(wait=False)
