@@ -15,7 +15,7 @@ from testing.server import Server
 from testing.shards import Shards
 from testing.wait import wait_until
 
-OLD, NEW = "127.0.0.2", "127.0.0.1"
+OLD, NEW, ASIDE = "127.0.0.2", "127.0.0.1", "127.0.0.3"
 SECRET = {"raft.secret": "s3" * 20}
 
 pytestmark = pytest.mark.needs("namespaces")
@@ -45,15 +45,22 @@ def silence(node):
         yield
 
 
+@contextlib.contextmanager
 def stranger(node):
-    """A node of another cluster with the same secret has got the old address. An empty one might replace the member."""
-    other = Server(SECRET | {"raft.bind": OLD, "raft.port": node.raft_port, "raft.node-id": 9, "raft.bootstrap": "yes"},
-                   tls=node.tls)
+    """A node of another cluster with the same secret has got the old address."""
+    other = Server(SECRET | {"raft.port": node.raft_port, "raft.node-id": 9, "raft.bootstrap": "yes"}, tls=node.tls)
     if node.tls:
-        other.args |= certificates.shared_ca().issue("stranger", (OLD, NEW)).server_args()
-    other.start(wait=False)
-    wait_until("the other node listens", other.status)
-    return contextlib.closing(other)
+        other.args |= certificates.shared_ca().issue("stranger", (OLD, NEW, ASIDE)).server_args()
+    with contextlib.closing(other):
+        # An empty node would rightly replace the member, so this one gets data where nobody calls it.
+        other.args["raft.bind"] = ASIDE
+        other.start(wait=False)
+        wait_until("the other node has data", lambda: other.ask("SET", "own", 1) == "OK")
+        other.stop()
+        other.args["raft.bind"] = OLD
+        other.start(wait=False)
+        wait_until("the other node listens", other.status)
+        yield
 
 
 @pytest.mark.parametrize("backend, at_old_address, tls", [
