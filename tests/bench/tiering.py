@@ -2,8 +2,9 @@
 """`make bench NAME=tiering`: measures a node whose data exceed its memory, beside Kvrocks. Needs root.
 
 Both servers sync each write, and run in equal memory cgroups, which include the page cache. They take turns in each
-round. Kvrocks keeps its default options, and is filled without syncs to save time. "hot" reads 10,000 keys, "cold"
-reads all keys after the server's files have been dropped from the page cache, and "zipf" has nine GETs to one SET.
+round. Kvrocks is filled without syncs to save time. Its block cache gets half of Kiwi's tier-memory, which leaves the
+other half for its write buffers. "hot" reads 10,000 keys, "cold" reads all keys after the server's files have been
+dropped from the page cache, and "zipf" has nine GETs to one SET.
 
 The last rows are Kiwi's alone: its start without a tier and without a cgroup, and the p99 of hot GETs at a fixed rate,
 with and without 50 other clients that read cold keys from a disk that takes 5 ms.
@@ -30,6 +31,13 @@ VALUE_BYTES = 1024
 HOT_KEYS = 10_000
 GET, SET = "GET {key}", "SET {key} {value}"
 TARGETS = {"hot GET": 1.5, "cold GET": 0.8, "zipf": 1.2, "SET": 1.0}
+
+
+class ConfinedKvrocks(Kvrocks):
+    """The default block cache of 4 GB would outgrow the cgroup."""
+
+    def command_line(self):
+        return [*super().command_line(), "--rocksdb.block_cache_size", str(self.args["cache_bytes"] // MB)]
 
 
 def drive(server, *commands, **options):
@@ -109,8 +117,9 @@ def main():
 
     for _ in range(args.rounds):
         kiwi = Server({"storage.tier-memory": tier_bytes})
-        for side, server in (("Kiwi", kiwi), ("Kvrocks", Kvrocks({"appendfsync": "no"},
-                                                                 binary=find_peer(KVROCKS, {}).binary))):
+        kvrocks = ConfinedKvrocks({"appendfsync": "no", "cache_bytes": tier_bytes // 2},
+                                  binary=find_peer(KVROCKS, {}).binary)
+        for side, server in (("Kiwi", kiwi), ("Kvrocks", kvrocks)):
             with memory_cgroups(1, 2 * tier_bytes) as (group,):
                 server.launcher = group.launcher()
                 with server:
