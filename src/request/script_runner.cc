@@ -242,7 +242,8 @@ std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request,
     delta = pubsub_->channels().subscriber_table().EncodeDelta(
         keyspace_->records(), node_->id(),
         waits == UINT8_MAX ? SIZE_MAX : kDeltaBytes * (1 + waits) / calls);
-    if (!delta || (delta_bytes_ += delta->size()) > kBytesPerRefresh) RefreshSubscribers();
+    if (delta) delta_bytes_ += delta->size();
+    if (!delta || delta_bytes_ > kBytesPerRefresh) RefreshSubscribers();
     if (!delta) {
       if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
       ++request.refresh_waits;

@@ -22,7 +22,7 @@ namespace kiwi::keyspace {
 
 namespace {
 
-Result<DetachedObject> DecodeRow(std::string row) {
+Result<DetachedObject> DecodeRow(std::string_view row) {
   const auto malformed = [] { return Status(StatusCode::kCorruption, "the row is malformed"); };
   std::string_view value = row;
   std::string_view rest;
@@ -69,7 +69,7 @@ Object* MakeStub(const Object& object, uint64_t hash_seed, std::string* scratch)
 Result<DetachedObject> LoadRow(RowId row) {
   std::string bytes;
   KIWI_RETURN_IF_ERROR(Tier::Get()->store().Read(row, &bytes));
-  return DecodeRow(std::move(bytes));
+  return DecodeRow(bytes);
 }
 
 bool AppendRowAsValue(uint32_t database, std::string_view row, std::string* out) {
@@ -143,7 +143,7 @@ class PrivateCopies {
   }
 
   std::vector<Entry> entries_;
-  std::unordered_map<RowId, size_t> places_;  // Of the copies in entries_.
+  std::unordered_map<RowId, size_t> places_;  // The index of each copy in entries_.
   uint64_t bytes_ = 0;
 };
 
