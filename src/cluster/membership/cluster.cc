@@ -123,10 +123,7 @@ void Cluster::Maintain(const std::set<raft::NodeId>& leaving) {
 }
 
 PeerLag Cluster::LagOf(const raft::Core::PeerProgress& peer, raft::LogIndex last_index) const {
-  int64_t heard_ms = -1;
-  for (const raft::PeerLinkStats& link : transport_.stats()) {
-    if (link.id == peer.id) heard_ms = link.last_contact_ms;
-  }
+  const int64_t heard_ms = transport_.StatsOf(peer.id).last_contact_ms;
   return lag_times_.LagOf(peer, heard_ms, last_index, TransportNowMs());
 }
 

@@ -119,12 +119,9 @@ const raft::Member* FindAsker(const raft::Membership& membership, const NodeView
 
 // The streams of a member that has moved connect one by one. Meanwhile, an empty node at its old
 // address must not take its place.
-bool IsRunning(const raft::Transport& transport, raft::NodeId id) {
-  constexpr int64_t kSilentMsMax = 500;
-  return std::ranges::any_of(transport.stats(), [id](const raft::PeerLinkStats& link) {
-    const int64_t silent_ms = link.SilentMs();
-    return link.id == id && (link.connected || (silent_ms >= 0 && silent_ms < kSilentMsMax));
-  });
+bool IsRunning(const raft::PeerLinkStats& link) {
+  constexpr int64_t kSilentMsMax = 1000;  // Two intervals between pings.
+  return link.connected || link.HeardWithin(kSilentMsMax);
 }
 
 }  // namespace
@@ -322,7 +319,7 @@ void IdentityService::Greet(const NodeView& self) {
     });
   };
   for (const raft::Member& member : self.membership.members) {
-    if (member.id != self.self.id && !IsConnected(local_.cluster->transport(), member.id))
+    if (member.id != self.self.id && !local_.cluster->transport().StatsOf(member.id).connected)
       greet(AddressOf(member), member.id);
   }
   // A member that is connected sends no Hello, so a sole voter has to ask for its view.
@@ -639,7 +636,7 @@ Result<JoinToken> IdentityService::Admit(const NodeView& node) {
   raft::Membership membership = local_.node().membership();
   membership.Put(self_);  // A leader that started alone may have no address in its record yet.
   const raft::Member* const known = FindAsker(membership, node);
-  const bool running = known != nullptr && IsRunning(cluster->transport(), known->id);
+  const bool running = known != nullptr && IsRunning(cluster->transport().StatsOf(known->id));
   KIWI_ASSIGN_OR_RETURN(JoinToken token,
                         identity::Admit(membership, self_.id, node, known, running, kEntropy));
   if (known != nullptr && !IsNumericAddress(known->raft_host)) {

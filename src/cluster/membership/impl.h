@@ -1,7 +1,6 @@
 // Internal helpers shared by the source files in this folder.
 #pragma once
 
-#include <algorithm>
 #include <cstdint>
 #include <string>
 #include <utility>
@@ -24,12 +23,6 @@ inline bool SameRaftAddress(const raft::Member& a, const raft::Member& b) {
 // membership from before the node was added, which does not contain `id` either.
 inline bool WasRemoved(const raft::Membership& membership, raft::NodeId id) {
   return membership.Find(id) == nullptr && membership.last_id >= id;
-}
-
-// Returns true if this node's message stream to `id` is connected.
-inline bool IsConnected(const raft::Transport& transport, raft::NodeId id) {
-  return std::ranges::any_of(transport.stats(),
-                             [id](const auto& link) { return link.id == id && link.connected; });
 }
 
 }  // namespace kiwi::membership

@@ -227,10 +227,7 @@ FollowerReport LeaderWatch::Report(raft::NodeId leader, bool wants_pings) {
     busy = busy || core.log().persisted() < last_index || !core.MayHoldLease() ||
            core.applied_index() < core.commit_index();
   });
-  raft::PeerLinkStats link;
-  for (const raft::PeerLinkStats& each : transport_.stats()) {
-    if (each.id == leader) link = each;
-  }
+  const raft::PeerLinkStats link = transport_.StatsOf(leader);
   const bool writes_wait = node_.proposer().flow().waiting;
 
   MutexLock lock(mu_);

@@ -367,9 +367,7 @@ bool MembershipManager::HasEnoughVoters(const raft::NodeStatus& status) const {
 bool MembershipManager::IsReachable(const raft::NodeStatus& status, raft::NodeId id) const {
   const auto active = [id](const auto& peer) { return peer.id == id && peer.recently_active; };
   if (id == options_.self.id || std::ranges::any_of(status.peers, active)) return true;
-  return std::ranges::any_of(transport_->stats(), [id](const raft::PeerLinkStats& link) {
-    return link.id == id && link.last_contact_ms >= 0 && link.SilentMs() < kContactMs;
-  });
+  return transport_->StatsOf(id).HeardWithin(kContactMs);
 }
 
 size_t MembershipManager::ReachableVoters(const raft::NodeStatus& status,

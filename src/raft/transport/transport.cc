@@ -470,6 +470,11 @@ size_t Transport::service_unsent(NodeId to, ServiceKind kind) const {
 void Transport::FlushData() { impl_->FlushData(); }
 Calls& Transport::calls() { return impl_->calls(); }
 std::vector<PeerLinkStats> Transport::stats() const { return impl_->stats(); }
+PeerLinkStats Transport::StatsOf(NodeId id) const {
+  const std::vector<PeerLinkStats> all = stats();
+  const auto found = std::ranges::find(all, id, &PeerLinkStats::id);
+  return found != all.end() ? *found : PeerLinkStats();
+}
 std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->refused(); }
 
 // --- The loop's iterations ---

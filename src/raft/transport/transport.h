@@ -249,6 +249,7 @@ struct PeerLinkStats {
 
   // Returns the time since last_contact_ms, or -1 if there was no contact.
   int64_t SilentMs() const;
+  bool HeardWithin(int64_t ms) const { return last_contact_ms >= 0 && SilentMs() < ms; }
 };
 
 class Transport {
@@ -299,6 +300,7 @@ class Transport {
   Calls& calls();
 
   std::vector<PeerLinkStats> stats() const;  // ascending by id
+  PeerLinkStats StatsOf(NodeId id) const;    // for an unknown peer, the defaults
   // Incoming connections that were refused or failed, by LinkError.
   std::array<uint64_t, kLinkErrors> refused() const;
 

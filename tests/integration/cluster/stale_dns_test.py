@@ -9,8 +9,8 @@ import socket
 import pytest
 
 from testing import certificates
-from testing.cluster import Cluster
-from testing.resp import ok
+from testing.cluster import STEADY, Cluster, wait_state
+from testing.resp import error_of, ok
 from testing.server import Server
 from testing.shards import Shards
 from testing.wait import wait_until
@@ -83,6 +83,24 @@ def test_two_moved_members_form_a_quorum(tmp_path, backend, at_old_address, tls)
         assert set(third.members("address").values()) == {f"{name(n)}:{n.raft_port}" for n in cluster.servers}
         third.stop()
         wait_until("the moved nodes serve", lambda: all(node.ask("GETSET", "kept", 1) == b"1" for node in moved))
+
+
+@pytest.mark.slow
+def test_an_empty_node_at_the_old_address_does_not_replace_a_member_that_the_leader_hears(tmp_path):
+    with contextlib.closing(Cluster(SECRET | STEADY, tls=False)) as cluster:
+        for node in cluster.servers:
+            place(node, OLD, cluster.servers, tmp_path)
+            node.args["raft.initial-members"] = ",".join(f"{n.id}@{name(n)}:{n.raft_port}" for n in cluster.servers)
+        leader, moved = cluster.start().wait_serving(), cluster.followers()[0]
+        moved.stop()
+        empty = cluster.new_node()
+        empty.args |= {"raft.bind": OLD, "raft.port": moved.raft_port}
+        place(moved, ASIDE, cluster.servers, tmp_path)  # It reaches the leader, but cannot be reached.
+        moved.start(wait=False)
+        wait_until("the member has connected", lambda: "connected to another node" in moved.log_tail())
+        wait_state(empty.start(wait=False), "uninitialized")
+        assert leader.members("connected")[moved.id] == "no"
+        assert "is running" in error_of(empty.command("RAFT.CLUSTER", "JOIN", f"{OLD}:{leader.raft_port}"))
 
 
 def test_a_shard_reaches_a_moved_node_of_another_shard(tmp_path):
