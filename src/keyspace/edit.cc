@@ -51,8 +51,8 @@ Edit::Edit(Db& db, std::string_view key, OldValue old_value)
     MakeResident();
 }
 
-// Adopts the copy that the handler may have seen already, so that its views stay valid. This is no
-// change of the key, so the copy inherits the mark of a running checkpoint.
+// Adopts the copy that the handler may have seen already, so that its views stay valid. The key
+// does not change, so the copy inherits the mark of a running checkpoint.
 void Edit::MakeResident() {
   Object* const stub = object_;
   auto* const copy = const_cast<Object*>(&stub->Resident());

@@ -31,8 +31,8 @@ class Fetch {
   uint64_t bytes() const { return bytes_; }
   // Drops the keys that were added twice.
   void RemoveRepeats();
-  // Makes room, reads the values, and attaches them to their stubs. Stops at `bytes_max`. Uses
-  // several threads if the disk is slow. The thread must be allowed to block.
+  // Spills others if necessary, reads up to `bytes_max` of the values, and attaches them to their
+  // stubs. Uses several threads if the disk is slow. The thread must be allowed to block.
   void Run(uint64_t bytes_max);
 
  private:

@@ -246,7 +246,7 @@ size_t Spiller::Spill(const Candidate& candidate, Victims* victims) {
     victims->Add(copy);
     return 0;
   }
-  // This is no change of the key, so the stub inherits the mark of a running checkpoint.
+  // The key does not change, so the stub inherits the mark of a running checkpoint.
   Object* const stub = MakeStub(*object, keyspace_.hash_seed(), victims->scratch());
   candidate.keys->ReplaceAt(*candidate.leaf, candidate.slot, candidate.index, stub);
   victims->Add(object);

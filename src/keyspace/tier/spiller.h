@@ -69,7 +69,7 @@ class Spiller {
     int slot = 0;       // Within the stripe.
     uint64_t hash = 0;  // The first hash of the next leaf.
     uint64_t lap_unspillable_bytes = 0;
-    std::atomic<uint64_t> unspillable_bytes{0};  // Of the last complete lap.
+    std::atomic<uint64_t> unspillable_bytes{0};  // The sum of the last complete lap.
     std::atomic<uint64_t> swept_bytes{0};  // The stripe's resident bytes after the last SpillAll.
   };
   struct Candidate {

@@ -26,7 +26,7 @@ enum class SpillMode : uint8_t {
 
 struct TierOptions {
   static constexpr uint64_t kMemoryBytesMin = 16 << 20;
-  static constexpr uint64_t kUsualDataPerByte = 5;  // Of all data, for each byte of the limit.
+  static constexpr uint64_t kUsualDataPerByte = 5;  // The usual ratio of all data to the limit.
 
   // The background thread aims below the limit, so that a burst of writes need not wait for the
   // disk.

@@ -4,7 +4,7 @@
 // A lease is a ReadIndex response that stays valid for a while. Until it has certainly expired:
 // - No other node becomes leader. The grant ends within the leader's own lease, the leader itself
 //   stays out of elections, and transfers and membership changes wait.
-// - The leader holds back the commit of every entry that the holder has not received.
+// - The leader delays the commit of every entry that the holder has not received.
 // So the holder's log has every committed entry.
 //
 // A holder may report an entry with a receipt, before the entry is durable. Receipts count towards

@@ -45,7 +45,8 @@ class PressureControl {
   Pressure::Report sent_;
 
   Mutex mu_;
-  std::map<raft::NodeId, uint64_t> capacities_ KIWI_GUARDED_BY(mu_);  // Of the connected peers.
+  // The capacity that each connected peer has reported.
+  std::map<raft::NodeId, uint64_t> capacities_ KIWI_GUARDED_BY(mu_);
   uint64_t last_maxmemory_ KIWI_GUARDED_BY(mu_) = 0;
   // The smallest size of the data since they exceeded the cap, and its time. 0 while they fit.
   uint64_t shrunk_to_bytes_ KIWI_GUARDED_BY(mu_) = 0;

@@ -1,4 +1,4 @@
-// What the simulator does not reach: it has three slots, no Unix offset, and no HoldMonitor.
+// These tests complement the simulator, which has three slots, no Unix offset, and no HoldMonitor.
 #include "raft/node/read_lease.h"
 
 #include <gtest/gtest.h>
