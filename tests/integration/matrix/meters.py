@@ -5,6 +5,7 @@ a fault multiplies the long argument by the number of repeats, which exceeds the
 """
 import contextlib
 import functools
+import math
 import resource
 import time
 
@@ -43,7 +44,14 @@ def confine(node):
 
 
 def seconds_per_work(node, client):
-    """Returns the processor time of one unit of work, which is an instruction of Lua."""
+    """Returns the processor time of one unit of work, which is an instruction of Lua.
+
+    A sanitizer slows the commands down severalfold, but not the Lua library. Such a build has no unit of time, and
+    runs the cells only to find memory errors, crashes and hangs.
+    """
+    if not has_jemalloc(client):
+        return math.inf
+
     def loop():
         before = processor_seconds(node)
         client.command("EVAL", EMPTY_LOOP, 0)
