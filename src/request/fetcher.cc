@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <string>
 
-#include "base/clock.h"
 #include "base/memory_account.h"
 #include "commands/core/handler_call.h"
 #include "keyspace/event_rules.h"
@@ -102,9 +101,6 @@ std::optional<Step> Fetcher::Await(Batch& batch, Request& request) {
     fetch.AddCall(batch.requests[i].command, batch.ArgsOf(batch.requests[i]), request.db);
   room.Resize(std::min(fetch.CountBytes(), FetchedBytesMax()));
   fetch.Run();
-  // A blocked client has waited for a key, not for a worker.
-  if (!batch.requests.own_pace())
-    waits_.Add(static_cast<uint64_t>(SystemClock().MonotonicNs() - batch.submission.since_ns));
   return std::nullopt;
 }
 

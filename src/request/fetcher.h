@@ -58,14 +58,9 @@ class Fetcher {
   // request must move to a worker, or has been rejected because its values do not fit.
   std::optional<Step> Await(Batch& batch, Request& request);
 
-  // The time from the submission of a batch to the end of its fetch, which includes the wait for a
-  // worker.
-  const keyspace::TimedCount& waits() const { return waits_; }
-
  private:
   keyspace::Keyspace& keyspace_;
   CommandRecorder& recorder_;
-  keyspace::TimedCount waits_;
 };
 
 }  // namespace kiwi::request

@@ -127,7 +127,6 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                                       .stats = &stats,
                                       .backpressure = &backpressure,
                                       .dispatcher = &dispatcher,
-                                      .fetch_waits = &path.fetcher.waits(),
                                       .node = &engine->node(),
                                       .clock = clock}),
       data_files(&engine->node(), &engine->snapshots()),

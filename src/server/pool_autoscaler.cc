@@ -10,6 +10,7 @@
 
 #include "base/log.h"
 #include "base/thread.h"
+#include "keyspace/tier/tier.h"
 #include "raft/node/node.h"
 
 namespace kiwi::server {
@@ -207,16 +208,6 @@ scheduler::Observation PoolAutoscaler::Observe() {
     o.loop_delay_sum_us += delay_us;
     response_us = std::max(response_us, state.TakeResponseUs());
   });
-  // A few dozen clients that wait for a slow disk make a short queue of short tasks, so count the
-  // time in the queue too.
-  const uint64_t fetches = sources_.fetch_waits->count;
-  const uint64_t fetch_ns = sources_.fetch_waits->ns;
-  if (fetches != fetches_) {
-    const uint64_t mean_us = (fetch_ns - fetch_ns_) / (fetches - fetches_) / 1000;
-    response_us = std::max(response_us, static_cast<int64_t>(mean_us));
-  }
-  fetches_ = fetches;
-  fetch_ns_ = fetch_ns;
   // If no batch has finished since the last sample, reuse the previous response time as long as
   // requests are in flight.
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
@@ -224,6 +215,8 @@ scheduler::Observation PoolAutoscaler::Observe() {
   o.storage_threads = sources_.workers->size();
   // Count only the tasks that need a worker, because the net loops run the others.
   o.storage_queued = sources_.channel->worker_only_depth();
+  if (keyspace::Tier* const tier = keyspace::Tier::Get())
+    o.storage_reads = tier->store().running_reads();
   // Detect a stall, in which tasks are queued but none finishes, because the disk hangs or all
   // workers are running long commands. The duration of the stall then counts as the response time.
   const uint64_t tasks_run = sources_.workers->tasks_run();

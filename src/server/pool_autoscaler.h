@@ -14,7 +14,6 @@
 #include "base/scheduler/scaler.h"
 #include "base/scheduler/worker_pool.h"
 #include "config/option.h"
-#include "keyspace/tier/tier.h"
 #include "net/loop_pool.h"
 #include "request/dispatcher.h"
 #include "request/stats.h"
@@ -46,7 +45,6 @@ class PoolAutoscaler {
     const request::Stats* stats = nullptr;
     const request::Backpressure* backpressure = nullptr;
     const request::Dispatcher* dispatcher = nullptr;
-    const keyspace::TimedCount* fetch_waits = nullptr;
     raft::Node* node = nullptr;
     Clock* clock = nullptr;
   };
@@ -79,8 +77,6 @@ class PoolAutoscaler {
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;
   // The workers' total task count at the last sample.
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;
-  uint64_t fetches_ KIWI_GUARDED_BY(mu_) = 0;
-  uint64_t fetch_ns_ KIWI_GUARDED_BY(mu_) = 0;
   // The last time at which a task finished or the queue was empty.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
   runtime::Service thread_;  // Declared last, because the thread uses the other fields.

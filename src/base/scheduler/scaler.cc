@@ -209,10 +209,15 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
   in.commands_done = o.commands_done;
   in.load = std::max(Ratio(queued, options_.storage_queue_high),
                      Ratio(response, static_cast<double>(options_.response_high_us)));
+  // Unlike syncs of the log, reads run in parallel, and a reading worker leaves its core idle. The
+  // other signals miss that: a few dozen clients make a short queue of short tasks, and hot keys
+  // dominate the throughput.
+  const bool reading = o.storage_queued > 0 && 2 * o.storage_reads > o.storage_threads;
+  if (reading) in.load = std::max(in.load, 1.0);
   in.pressure = PressureOf(
       in.load, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
   in.may_shrink = in.pressure == Pressure::kLow;
-  in.stalled = o.storage_stalled_ms >= kEvaluateAfterMs;
+  in.stalled = reading || o.storage_stalled_ms >= kEvaluateAfterMs;
   return in;
 }
 

@@ -45,7 +45,7 @@ struct PoolInput {
   Pressure pressure = Pressure::kBetween;
   double load = 0;             // Relative load; 1 is the threshold for growing.
   uint64_t commands_done = 0;  // Total since startup.
-  // Tasks wait, and none finishes. Throughput then says nothing about the number of threads.
+  // Tasks wait for threads that are blocked. The pool then grows whatever its throughput does.
   bool stalled = false;
   bool may_grow = true;     // False during backpressure, or if the other pool must grow first.
   bool may_shrink = false;  // the load is low enough for fewer threads
@@ -168,6 +168,7 @@ struct Observation {
   size_t storage_queued = 0;
   int64_t response_us = 0;
   int64_t storage_stalled_ms = 0;  // For how long tasks have been queued while none has finished.
+  int storage_reads = 0;           // Reads of the cold store that are under way.
   // Totals since the start.
   uint64_t backpressure_events = 0;
   uint64_t commands_done = 0;

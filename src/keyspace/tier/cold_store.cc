@@ -240,6 +240,11 @@ Status ColdStore::failure() const {
   return failure_;
 }
 
+int ColdStore::running_reads() const {
+  MutexLock lock(mu_);
+  return static_cast<int>(read_ages_.size());
+}
+
 bool ColdStore::reads_are_slow() const { return average_read_ns_ > kSlowReadNs; }
 
 void ColdStore::Maintain() {

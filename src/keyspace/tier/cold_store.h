@@ -65,6 +65,7 @@ class ColdStore {
   Status failure() const KIWI_EXCLUDES(mu_);
   // Returns true if recent reads have waited for the device, so that parallel ones pay off.
   bool reads_are_slow() const;
+  int running_reads() const KIWI_EXCLUDES(mu_);
   uint64_t buffered_bytes() const { return buffered_bytes_.load(std::memory_order_relaxed); }
   // Returns the memory of the buffer, and of the engine's write buffers, cache and indexes.
   uint64_t memory_bytes() const {

@@ -31,6 +31,25 @@ Observation Calm() {
   return o;
 }
 
+TEST(Scaler, ReadingWorkersMultiplyInACooldownAndAtAFlatThroughput) {
+  Scaler scaler(TestScalerOptions());
+  Observation o = Calm();
+  const auto run = [&](int64_t ms, bool reading) {
+    for (const int64_t end_ms = o.now_ms + ms; o.now_ms < end_ms; o.now_ms += 25) {
+      o.commands_done += 100;
+      o.storage_reads = reading ? o.storage_threads : 0;
+      o.storage_threads = scaler.Evaluate(o).storage_threads;
+    }
+  };
+  o.response_us = 50'000;
+  run(1000, /*reading=*/false);
+  ASSERT_EQ(o.storage_threads, 2);
+  ASSERT_GT(scaler.storage().cooldown_until_ms(), o.now_ms + 3000);
+  o.response_us = 5000;
+  run(3000, /*reading=*/true);
+  EXPECT_EQ(o.storage_threads, 8);
+}
+
 TEST(Scaler, DecidesAsTableSays) {
   struct Row {
     std::string what;
@@ -42,6 +61,10 @@ TEST(Scaler, DecidesAsTableSays) {
       {"a long storage queue", [](Observation& o) { o.storage_queued = 64; }, 2, 3},
       {"just under the threshold", [](Observation& o) { o.storage_queued = 63; }, 2, 2},
       {"a slow storage response", [](Observation& o) { o.response_us = 20'000; }, 2, 3},
+      {"most workers read the disk", [](Observation& o) { o.storage_reads = 2; }, 2, 3},
+      {"half of them do", [](Observation& o) { o.storage_reads = 1; }, 2, 2},
+      {"they read, but no task waits",
+       [](Observation& o) { o.storage_reads = 2, o.storage_queued = 0; }, 2, 2},
       {"commands that the channel does not take", [](Observation& o) { o.network_queued = 256; }, 3,
        2},
       {"a long loop iteration", [](Observation& o) { o.loop_delay_us = 2000; }, 3, 2},
