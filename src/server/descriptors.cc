@@ -22,6 +22,7 @@ constexpr int64_t kFilesPerLoop = 2;
 // A storage backend's files other than its tables: logs, manifests, folders.
 constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
+constexpr int64_t kColdTables = 4096;  // With tables of 32 MB, that is 128 GB.
 // Descriptors for outgoing connections to other nodes. The transport has its own limit on incoming
 // connections.
 constexpr int64_t kToPeers = 32;
@@ -83,13 +84,18 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   }
   if (!config->GetText("tls-cert-file").empty()) reserved += TlsDescriptors(*options);
   // There is one storage backend for the log, one for the state and, in a cluster, one for an
-  // incoming snapshot. The cold store is another. Together they get at most half of the limit.
-  const int64_t durable = options->engine.cache_mode() ? 0 : options->cluster ? 3 : 2;
-  if (const int64_t backends = durable + (options->tier.memory_bytes != 0); backends != 0) {
+  // incoming snapshot. Together they get at most half of the limit.
+  if (!options->engine.cache_mode()) {
+    const int64_t backends = options->cluster ? 3 : 2;
     const int64_t tables =
         std::min<int64_t>(options->engine.max_open_files, limit / 2 / backends - kBackendFiles);
     options->engine.max_open_files = static_cast<int>(std::max(tables, kMinTables));
     reserved += backends * (options->engine.max_open_files + kBackendFiles);
+  }
+  // The cold store is read at random, and reopening a table takes several reads of the disk.
+  if (options->tier.memory_bytes != 0) {
+    options->tier.max_open_files = static_cast<int>(std::clamp(limit / 8, kMinTables, kColdTables));
+    reserved += options->tier.max_open_files + kBackendFiles;
   }
   options->descriptors_reserved = reserved;
 

@@ -28,6 +28,7 @@ struct TierSettings {
   uint64_t memory_bytes = 0;  // 0 turns tiering off.
   std::string dir;            // Empty: the directory cold in the data directory.
   keyspace::SpillMode mode = keyspace::SpillMode::kIdlest;
+  int max_open_files = 256;  // No option: the server derives it from `ulimit -n`.
 };
 
 config::Rows TierRows(TierSettings& o);
