@@ -14,6 +14,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/runaways.h"
+#include "keyspace/tier/spiller.h"
 #include "raft/node/entry_codec.h"
 #include "request/transaction.h"
 
@@ -42,6 +43,10 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const raft::Watches& watches,
                                     std::span<const TransactionStep> steps);
 
+// Returns the stripes of the transaction's writes if it must spill between them, or else none. A
+// write makes its values resident, and nobody else can spill from a stripe that is held.
+keyspace::StripeSet StripesToSpill(std::span<const TransactionStep> steps);
+
 // Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.
 //
 // Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must
@@ -51,6 +56,7 @@ template <typename Visit>
 void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                     uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {
   commands::Budget budget(keyspace);
+  const keyspace::StripeSet to_spill = StripesToSpill(steps);
   uint64_t ordinal = 0;  // The step's position in the log record.
   for (size_t i = 0; i < steps.size(); ++i) {
     const TransactionStep& step = steps[i];
@@ -68,6 +74,7 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     };
     if (!visit(i, run_write)) return;
     if (step.logged) ++ordinal;
+    if (!to_spill.empty()) (void)keyspace.spiller().Relieve(0, to_spill);
   }
   if (budget.work_left() < 0 && commands::CountsAllRunaways(access))
     commands::NoteRunaway(keyspace.records(), access);

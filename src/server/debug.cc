@@ -22,6 +22,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/script_host.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/tier/load_scope.h"
 #include "net/resp/reply_check.h"
 #include "request/engine.h"
 #include "request/thread_state.h"
@@ -263,6 +264,7 @@ void DigestValue(Context& ctx) {
   ctx.reply.Array(keys.size());
   ctx.server->keyspace->Read(ctx.db.index(), StripesOf(keys), [&](Db& db) {
     for (const std::string_view key : keys) {
+      const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kNothing);
       const Object* object = db.FindNoTouch(key);
       ctx.reply.Simple(
           Hex(object == nullptr ? std::array<uint8_t, 20>{} : Keyspace::ValueDigest(*object)));

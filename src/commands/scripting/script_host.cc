@@ -248,7 +248,7 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
   }
   // A write makes its values resident, and a script that may write keeps all others from spilling.
   if (command->Is(kWrite) && keyspace::Tier::Get() != nullptr) [[unlikely]]
-    (void)ctx_.keyspace.spiller().Relieve(0, keyspace::Spiller::Stripes::kAllHeldExclusively);
+    (void)ctx_.keyspace.spiller().Relieve(0, keyspace::StripeSet::All());
   if (observer == nullptr) return true;
   const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
   observer({*command, args, db_, elapsed_ns, reply.buffer()});

@@ -71,6 +71,12 @@ Result<std::unique_ptr<ColdStore>> ColdStore::Open(storage::BackendOptions optio
   return store;
 }
 
+void ColdStore::RemoveLeftovers(const std::string& path) {
+  if (!storage::Exists(path + "/" + kColdMarkerName)) return;
+  if (const auto lock = storage::DirectoryLock::Take(path); lock.ok())
+    (void)storage::RemoveAll(path + "/" + kColdRowsName);
+}
+
 void ColdStore::Close() {
   thread_.Stop();
   backend_.reset();
@@ -239,6 +245,8 @@ Status ColdStore::failure() const {
   MutexLock lock(mu_);
   return failure_;
 }
+
+bool ColdStore::HasVanished() const { return !storage::Exists(rows_path_); }
 
 int ColdStore::running_reads() const {
   MutexLock lock(mu_);

@@ -35,6 +35,8 @@ class ColdStore {
   // Opens an empty store in the directory `options.path`, which it locks. Removes the rows of an
   // earlier run. Returns kConfig if the directory holds files, but is not a cold store.
   static Result<std::unique_ptr<ColdStore>> Open(storage::BackendOptions options);
+  // Removes the rows that a killed process has left in `path`, if that is a cold store and unused.
+  static void RemoveLeftovers(const std::string& path);
   ~ColdStore() { Close(); }
   // Removes the rows from the disk. Afterwards, only Free may be called. Idempotent.
   void Close();
@@ -63,6 +65,8 @@ class ColdStore {
 
   bool failed() const { return failed_.load(std::memory_order_relaxed); }
   Status failure() const KIWI_EXCLUDES(mu_);
+  // Returns true if somebody has removed the files, so that the store can never resume.
+  bool HasVanished() const;
   // Returns true if recent reads have waited for the device, so that parallel ones pay off.
   bool reads_are_slow() const;
   int running_reads() const KIWI_EXCLUDES(mu_);

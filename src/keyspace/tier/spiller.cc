@@ -99,12 +99,12 @@ bool Spiller::Exceeds(uint64_t target_bytes) const {
   return used > target_bytes && used > floor_bytes() + Tier::Get()->options().memory_bytes / 32;
 }
 
-Status Spiller::Relieve(uint64_t added_bytes, Stripes stripes) {
+Status Spiller::Relieve(uint64_t added_bytes, StripeSet held) {
   Tier* const tier = Tier::Get();
   if (tier == nullptr) return {};
   const uint64_t limit = tier->options().memory_bytes;
   const uint64_t target = limit - std::min(added_bytes, limit / 2);
-  if (Exceeds(target)) tier->options().await_disk([&] { SpillTo(target, stripes); });
+  if (Exceeds(target)) tier->options().await_disk([&] { SpillTo(target, held); });
   if (!tier->store().failed() || used_bytes() <= limit + limit / 4) return {};
   const Status failure = tier->store().failure();
   if (failure.ok()) return {};
@@ -114,13 +114,13 @@ Status Spiller::Relieve(uint64_t added_bytes, Stripes stripes) {
               std::string(failure.message())};
 }
 
-void Spiller::SpillTo(uint64_t target_bytes, Stripes stripes) {
+void Spiller::SpillTo(uint64_t target_bytes, StripeSet held) {
   constexpr uint64_t kSpillNsMax = 100'000'000;
   ColdStore& store = Tier::Get()->store();
   const uint64_t begin = Ticks::Now();
   // While the store cannot write, a step can only drop copies, so there is little to search for.
   for (int futile = 0; futile < kStripeCount && Exceeds(target_bytes);) {
-    futile = Step(NextStripe(), stripes) && !store.failed() ? 0 : futile + 1;
+    futile = Step(NextStripe(), held) && !store.failed() ? 0 : futile + 1;
     if (store.buffered_bytes() >= kFlushedTogetherBytes && !store.failed()) (void)store.Flush();
     if (Ticks::ToNs(begin, Ticks::Now()) > kSpillNsMax) return;
   }
@@ -162,10 +162,10 @@ void Spiller::SpillAll() {
   }
 }
 
-bool Spiller::Step(int stripe, Stripes stripes) {
+bool Spiller::Step(int stripe, StripeSet held) {
   Victims victims;
-  const StripeLock lock(keyspace_,
-                        stripes == Stripes::kNoneHeld ? StripeSet::Of(stripe) : StripeSet(),
+  const StripeSet needed = StripeSet::Of(stripe);
+  const StripeLock lock(keyspace_, (held.bits() & needed.bits()) != 0 ? StripeSet() : needed,
                         LockMode::kExclusive, MayBlock::kNo);
   if (!lock.held()) return false;
   std::vector<Candidate> window = NextWindow(stripe);

@@ -24,19 +24,18 @@ namespace kiwi::keyspace {
 class DbStripe;
 class Leaf;
 
-// Thread-safe. Spilling invalidates pointers to objects, as a write does. The calling thread must
-// hold no stripe lock, unless it says so. Sizes are in bytes.
+// Thread-safe. Spilling invalidates pointers to objects, as a write does. A parameter `held` names
+// stripes that the calling thread holds exclusively; other locked stripes are skipped. Sizes are in
+// bytes.
 class Spiller {
  public:
-  enum class Stripes : uint8_t { kNoneHeld, kAllHeldExclusively };
-
   // The keyspace must outlive the spiller.
   explicit Spiller(Keyspace* keyspace) : keyspace_(*keyspace) {}
 
   // If the limit lacks room for `added_bytes`, spills until it has, as far as that is possible.
   // Waits for the disk. Returns the store's failure, as kIo or kNoSpace, if the resident data are
   // far above the limit because of it. Does nothing while tiering is off.
-  Status Relieve(uint64_t added_bytes = 0, Stripes stripes = Stripes::kNoneHeld);
+  Status Relieve(uint64_t added_bytes = 0, StripeSet held = {});
 
   // --- The following methods require an open Tier. ---
 
@@ -45,7 +44,7 @@ class Spiller {
   // Returns true if used_bytes() exceeds the target, and spilling can help.
   bool Exceeds(uint64_t target_bytes) const;
   // Spills while Exceeds(target_bytes), but for at most a tenth of a second.
-  void SpillTo(uint64_t target_bytes, Stripes stripes = Stripes::kNoneHeld);
+  void SpillTo(uint64_t target_bytes, StripeSet held = {});
   // Spills whatever it can lock, without waiting for the disk. For SpillMode::kAll.
   void SpillAll();
   // Takes a step that spills nothing. Call it often, to keep the following figures current.
@@ -83,7 +82,7 @@ class Spiller {
 
   int NextStripe();
   // Returns false if the stripe is locked.
-  bool Step(int stripe, Stripes stripes);
+  bool Step(int stripe, StripeSet held);
   // Advances the stripe's cursor, and returns the candidates that it has passed.
   std::vector<Candidate> NextWindow(int stripe);
   void AddCandidates(DbStripe& keys, uint16_t slot, Leaf& leaf, Cursor& cursor,

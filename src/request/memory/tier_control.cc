@@ -32,7 +32,7 @@ constexpr int64_t kRestartIntervalNsMin = 600'000 * kNsPerMs;
 // Restarts the process, unless the last restart for this reason was recent: the disk is then
 // failing, and a node that is down is easier to replace than one that keeps returning.
 void RestartForColdStore(const std::string& dir, const std::function<void()>& restart) {
-  const std::string note = dir + "/restarted";
+  const std::string note = dir + "/restarted";  // A file in memory, which outlasts only the exec.
   const int64_t now_ns = SystemClock().MonotonicNs();
   const Result<std::optional<std::string>> last = storage::ReadProcessFile(note);
   int64_t last_ns = 0;
@@ -99,8 +99,11 @@ std::vector<config::Conflict> FindConflicts(const TierSettings& settings) {
 
 Result<keyspace::Tier::Handle> OpenTier(const TierSettings& settings,
                                         const datadir::DataDirOptions& disk) {
-  if (settings.memory_bytes == 0) return keyspace::Tier::Handle();
   const std::string dir = settings.dir.empty() ? disk.dir + "/cold" : settings.dir;
+  if (settings.memory_bytes == 0) {
+    keyspace::ColdStore::RemoveLeftovers(dir);
+    return keyspace::Tier::Handle();
+  }
   keyspace::TierOptions options{
       .memory_bytes = settings.memory_bytes,
       .store = {.name = disk.log_engine == "leveldb" ? "leveldb" : "rocksdb",
@@ -151,6 +154,8 @@ void TierControl::Tick() {
   const uint64_t data = engine_.keyspace().charged_bytes();
   pressure_.SetTierCapacity(floor <= target ? 0 : data - std::min(data / 2, floor - target));
   engine_.node().set_cold_store_failed(store.failed());
+  if (store.failed() && store.HasVanished())
+    tier_->Abandon({StatusCode::kNotFound, "the files of the cold store have been removed"});
 }
 
 void TierControl::WatchReads() {

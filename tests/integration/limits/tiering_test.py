@@ -121,6 +121,36 @@ def test_a_request_for_too_many_cold_values_is_refused_but_a_script_may_walk_the
     assert node.command("GET", "key:7") == b"x" + value_of(7)[1:]
 
 
+def test_a_transaction_spills_while_it_runs_and_while_it_is_replayed(start_node):
+    """A node without a tier, or with a larger one, accepts transactions that this one would refuse."""
+    node = start_node({"raft.fsync": "no"})
+    numbers, size = range(1500), 100_000
+    fill(node, numbers, size)
+    ok(node.command("RAFT.CHECKPOINT"))
+    touches = [("EXPIRE", f"key:{i}", 10_000) for i in numbers]
+    with node.client() as client:
+        assert client.pipeline([("MULTI",), *touches, ("EXEC",)])[-1] == [1] * len(numbers)
+    node.kill()
+    node.args |= TIERED
+    with node.start().client() as client:
+        assert client.command("TTL", "key:0") > 0
+        # Admission looks for these keys in the wrong database.
+        replies = client.pipeline([("MULTI",), ("SWAPDB", 0, 1), ("SELECT", 1), *touches, ("SWAPDB", 0, 1), ("EXEC",)])
+        assert replies[-1][2:-1] == [1] * len(numbers)
+    assert len(node.command("DEBUG", "DIGEST-VALUE", *(touch[1] for touch in touches))) == len(numbers)
+    assert node.peak_private_bytes() < len(numbers) * size
+    assert_values(node, numbers[::7], size)
+
+
+def test_a_start_without_a_tier_removes_the_rows_of_a_killed_node(start_node):
+    node = start_node(TIERED)
+    node.kill()
+    assert (node.folder / "cold" / "rows").exists()
+    del node.args["storage.tier-memory"]
+    node.start()
+    assert not (node.folder / "cold" / "rows").exists()
+
+
 def test_unspillable_data_raise_tier_full(start_node):
     node = start_node(TIERED | {"raft.fsync": "no"})
     for i in range(8):
@@ -201,6 +231,21 @@ def test_a_damaged_row_restarts_the_node_once_and_never_gives_a_wrong_reply(star
     node.expect_exit(1)
     assert "replace its disk" in node.log_tail()
     assert_values(node.start())
+
+
+def test_a_node_whose_cold_store_is_removed_restarts(start_node):
+    node = start_node(TIERED)
+    fill(node)
+    (node.folder / "cold").rename(node.folder / "gone")
+
+    def restarted():
+        with contextlib.suppress(OSError):
+            list(in_batches(node, range(1000), lambda i: ("SET", f"key:{i}", value_of(i))))
+        return "have been removed" in node.log.read_text()
+    wait_until("the node has noticed", restarted)
+    node.wait_ready()
+    fill(node, range(KEYS // 2))
+    assert_values(node)
 
 
 @pytest.mark.slow
