@@ -131,9 +131,10 @@ fmt: ## format all C++ files in place
 docs.reference = $(PYTHON) utils/generate_reference.py --server $(SERVER)
 docs.manifests = deps/kubernetes.sh && $(PYTHON) tests/kubernetes/manifests.py
 docs.pictures = deps/install.sh docs && $(PYTHON) tests/monitoring/draw_dashboards.py --server $(SERVER)
+docs.site = deps/install.sh site && $(PYTHON) -m mkdocs build -f utils/site/mkdocs.yml
 
-docs: $(if $(filter manifests,$(NAME)),,test-deps programs)
-docs: ## generate docs/reference, the Kubernetes manifests (NAME=manifests; needs micromamba) or docs/grafana/*.png (NAME=pictures)
+docs: $(if $(filter manifests site,$(NAME)),,test-deps programs)
+docs: ## generate docs/reference, the site in build/site (NAME=site), the Kubernetes manifests (NAME=manifests; needs micromamba) or docs/grafana/*.png (NAME=pictures)
 	@$(call named,reference)
 
 ### Benchmarks, which update docs/performance.md and docs/performance-details.md

@@ -1,0 +1,101 @@
+"""MkDocs hooks that build the site from Markdown files which are written to be read in the repository.
+
+Each row of a table in docs/README.md becomes a section of the navigation. A page that no row lists fails the build,
+unless the README.md of its own folder links to it. The pages may be anywhere in the repository. Links to all other files
+outside docs lead to the repository's web address, or become plain text if that address is unknown.
+"""
+import logging
+import os
+import re
+import subprocess
+import urllib.parse
+from pathlib import Path
+
+from mkdocs.structure.files import File, InclusionLevel
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+DOCS = ROOT / "docs"
+ROW = re.compile(r"^\| ([^|]+) \| (\[.*) \|$", re.M)
+LINK = re.compile(r"(!?)\[((?:[^\[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)")
+CODE_OR_LINK = re.compile(r"^ *```.*?^ *```|`[^`]*`|" + LINK.pattern, re.M | re.S)
+# The search ranks these sections lower, because they use the words of the guides without answering a user's question.
+SEARCH_BOOSTS = {"Internals": 0.1, "Look up": 0.5}
+
+log = logging.getLogger("mkdocs.hooks.kiwi")
+
+
+def repository_url():
+    """Returns the repository's web address from KIWI_REPOSITORY_URL, GitHub Actions or the remote `origin`, or None."""
+    if url := os.environ.get("KIWI_REPOSITORY_URL"):
+        return url.rstrip("/")
+    if name := os.environ.get("GITHUB_REPOSITORY"):
+        return f"{os.environ.get('GITHUB_SERVER_URL', 'https://github.com')}/{name}"
+    remote = subprocess.run(["git", "-C", ROOT, "remote", "get-url", "origin"], capture_output=True, text=True).stdout
+    # The remote may contain a token, which must not be published.
+    found = re.fullmatch(r"(?:https://(?:[^/]*@)?|(?:ssh://)?git@)([^/:]+)[/:](.+?)(?:\.git)?/?", remote.strip())
+    return found and f"https://{found[1]}/{found[2]}"
+
+
+def linked_pages(text, folder):
+    """Returns {file: title} for the links in `text` that lead to a whole page."""
+    return {(folder / target).resolve(): title for _, title, target in LINK.findall(text) if target.endswith(".md")}
+
+
+def site_path(file):
+    return file.relative_to(DOCS if file.is_relative_to(DOCS) else ROOT).as_posix()
+
+
+REPOSITORY = repository_url()
+SECTIONS = {name: linked_pages(cell, DOCS) for name, cell in ROW.findall((DOCS / "README.md").read_text())}
+PAGES = {file: name for name, pages in SECTIONS.items() for file in pages}
+# The pages that only the index of their folder lists, such as the decisions.
+INDEXED = {file: name for index, name in PAGES.items() if index.name == "README.md"
+           for file in linked_pages(index.read_text(), index.parent) if file.parent == index.parent}
+
+
+def on_config(config):
+    config.nav = [{"Home": "README.md"}]
+    config.nav += [{name: [{title: site_path(file)} for file, title in pages.items()]} for name, pages in SECTIONS.items()]
+    if REPOSITORY:
+        config.nav.append({"Source": REPOSITORY})
+    else:
+        log.info("Links to source files become plain text. Set KIWI_REPOSITORY_URL to keep them.")
+    # The anchors are those of GitHub, which utils/check_links.py also expects.
+    config.mdx_configs["toc"]["slugify"] = lambda title, _: re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")
+
+
+def on_files(files, config):
+    for file in INDEXED:
+        files.get_file_from_path(site_path(file)).inclusion = InclusionLevel.NOT_IN_NAV
+    files.append(File("site.css", HERE, config.site_dir, config.use_directory_urls))
+    for file in PAGES:
+        if not file.is_relative_to(DOCS):
+            files.append(File(site_path(file), ROOT, config.site_dir, config.use_directory_urls))
+
+
+def on_page_markdown(markdown, page, **_):
+    source = Path(page.file.abs_src_path).resolve()
+
+    def rewrite(match):
+        image, text, link = match.groups()
+        if link is None or urllib.parse.urlsplit(link).scheme or link.startswith("#"):
+            return match[0]
+        path, mark, anchor = link.partition("#")
+        target = (source.parent / path).resolve()
+        if not target.exists() or not target.is_relative_to(ROOT):
+            log.warning("%s: %s does not exist", source.relative_to(ROOT), link)
+            return text
+        if target in PAGES or (target.is_relative_to(DOCS) and target.is_file()):
+            path = os.path.relpath(site_path(target), Path(page.file.src_uri).parent)
+            return f"{image}[{text}]({path}{mark}{anchor})"
+        return f"[{text}]({REPOSITORY}/blob/HEAD/{target.relative_to(ROOT)}{mark}{anchor})" if REPOSITORY else text
+
+    if boost := SEARCH_BOOSTS.get(PAGES.get(source) or INDEXED.get(source)):
+        page.meta["search"] = {"boost": boost}
+    return CODE_OR_LINK.sub(rewrite, markdown)
+
+
+def on_page_content(html, **_):
+    """Removes the backslash that GitHub needs before a `|` in a table, and that Python-Markdown leaves in code."""
+    return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
