@@ -3,7 +3,10 @@
 Each row of a table in docs/README.md becomes a section of the navigation. A page that no row lists fails the build,
 unless the README.md of its own folder links to it. The pages may be anywhere in the repository. Links to all other files
 outside docs lead to the repository's web address, or become plain text if that address is unknown.
+
+The hooks check links and omitted pages themselves, because MkDocs 1.4 of Debian 12 cannot. Every warning fails the build.
 """
+import json
 import logging
 import os
 import re
@@ -11,7 +14,8 @@ import subprocess
 import urllib.parse
 from pathlib import Path
 
-from mkdocs.structure.files import File, InclusionLevel
+from mkdocs.plugins import event_priority
+from mkdocs.structure.files import File
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
@@ -19,8 +23,6 @@ DOCS = ROOT / "docs"
 ROW = re.compile(r"^\| ([^|]+) \| (\[.*) \|$", re.M)
 LINK = re.compile(r"(!?)\[((?:[^\[\]`]|`[^`]*`)*)\]\(([^)\s]+)\)")
 CODE_OR_LINK = re.compile(r"^ *```.*?^ *```|`[^`]*`|" + LINK.pattern, re.M | re.S)
-# The search ranks these sections lower, because they use the words of the guides without answering a user's question.
-SEARCH_BOOSTS = {"Internals": 0.1, "Look up": 0.5}
 
 log = logging.getLogger("mkdocs.hooks.kiwi")
 
@@ -66,12 +68,13 @@ def on_config(config):
 
 
 def on_files(files, config):
-    for file in INDEXED:
-        files.get_file_from_path(site_path(file)).inclusion = InclusionLevel.NOT_IN_NAV
-    files.append(File("site.css", HERE, config.site_dir, config.use_directory_urls))
+    for file in sorted(set(DOCS.rglob("*.md")) - {DOCS / "README.md", *PAGES, *INDEXED}):
+        log.warning("%s: docs/README.md does not list this page", file.relative_to(ROOT))
+    files.append(File("site.css", HERE, config.site_dir, False))
     for file in PAGES:
         if not file.is_relative_to(DOCS):
-            files.append(File(site_path(file), ROOT, config.site_dir, config.use_directory_urls))
+            files.append(File(site_path(file), ROOT, config.site_dir, False))
+    return files
 
 
 def on_page_markdown(markdown, page, **_):
@@ -91,11 +94,34 @@ def on_page_markdown(markdown, page, **_):
             return f"{image}[{text}]({path}{mark}{anchor})"
         return f"[{text}]({REPOSITORY}/blob/HEAD/{target.relative_to(ROOT)}{mark}{anchor})" if REPOSITORY else text
 
-    if boost := SEARCH_BOOSTS.get(PAGES.get(source) or INDEXED.get(source)):
-        page.meta["search"] = {"boost": boost}
     return CODE_OR_LINK.sub(rewrite, markdown)
 
 
 def on_page_content(html, **_):
     """Removes the backslash that GitHub needs before a `|` in a table, and that Python-Markdown leaves in code."""
     return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
+
+
+def trim_search_index(index_file):
+    """Removes the internals and the changelog from the search, where they would outrank the guides."""
+    hidden = {site_path(file).removesuffix(".md") + ".html" for file, name in (PAGES | INDEXED).items()
+              if file.name != "README.md" and (name == "Internals" or file.name == "CHANGELOG.md")}
+    index = json.loads(index_file.read_text())
+    index["docs"] = [entry for entry in index["docs"] if entry["location"].partition("#")[0] not in hidden]
+    index_file.write_text(json.dumps(index))
+
+
+def check_anchors(site):
+    pages = {file: file.read_text() for file in site.rglob("*.html")}
+    for file, html in pages.items():
+        for path, anchor in set(re.findall(r'href="([^":#]*)#([^"]+)"', html)):
+            if f'id="{anchor}"' not in pages.get((file.parent / path).resolve() if path else file, ""):
+                log.warning("%s: %s#%s does not exist", file.relative_to(site), path, anchor)
+
+
+# The search plugin must have written its index by then.
+@event_priority(-100)
+def on_post_build(config):
+    site = Path(config.site_dir).resolve()
+    trim_search_index(site / "search" / "search_index.json")
+    check_anchors(site)

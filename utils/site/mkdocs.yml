@@ -9,12 +9,6 @@ strict: true
 hooks: [hooks.py]
 extra_css: [site.css]
 
-validation:
-  omitted_files: warn
-  absolute_links: warn
-  unrecognized_links: warn
-  anchors: warn
-
 # The pages make no request to another host. Web fonts would, and so would `repo_url`, which fetches the number of stars.
 theme:
   name: material
@@ -24,9 +18,7 @@ theme:
     - {media: "(prefers-color-scheme: light)", scheme: default, primary: teal, accent: teal}
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal, accent: teal}
 
-plugins:
-  - search:
-      pipeline: [stemmer, stopWordFilter, trimmer]
+plugins: [search]
 
 markdown_extensions:
   - sane_lists
