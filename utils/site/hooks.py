@@ -1,10 +1,10 @@
 """MkDocs hooks that build the site from Markdown files which are written to be read in the repository.
 
 Each row of a table in docs/README.md becomes a section of the navigation. A page that no row lists fails the build,
-unless the README.md of its own folder links to it. The pages may be anywhere in the repository. Links to all other files
-outside docs lead to the repository's web address, or become plain text if that address is unknown.
+unless the README.md of its own folder links to it. The pages may be anywhere in the repository. Links to other
+files outside docs lead to the repository's web address, or become plain text if that address is unknown.
 
-The hooks check links and omitted pages themselves, because MkDocs 1.4 of Debian 12 cannot. Every warning fails the build.
+The hooks check links and omitted pages themselves, because MkDocs 1.4 of Debian 12 cannot. A warning fails the build.
 """
 import json
 import logging
@@ -58,7 +58,8 @@ INDEXED = {file: name for index, name in PAGES.items() if index.name == "README.
 
 def on_config(config):
     config.nav = [{"Home": "README.md"}]
-    config.nav += [{name: [{title: site_path(file)} for file, title in pages.items()]} for name, pages in SECTIONS.items()]
+    for name, pages in SECTIONS.items():
+        config.nav.append({name: [{title: site_path(file)} for file, title in pages.items()]})
     if REPOSITORY:
         config.nav.append({"Source": REPOSITORY})
     else:
@@ -70,11 +71,21 @@ def on_config(config):
 def on_files(files, config):
     for file in sorted(set(DOCS.rglob("*.md")) - {DOCS / "README.md", *PAGES, *INDEXED}):
         log.warning("%s: docs/README.md does not list this page", file.relative_to(ROOT))
-    files.append(File("site.css", HERE, config.site_dir, False))
+    for name in ("site.css", "site.js"):
+        files.append(File(name, HERE, config.site_dir, False))
     for file in PAGES:
         if not file.is_relative_to(DOCS):
             files.append(File(site_path(file), ROOT, config.site_dir, False))
     return files
+
+
+def adapt_lists(markdown):
+    """Gives lists the blank line before them, and nested lists the four spaces, that only Python-Markdown needs."""
+    parts = re.split(r"(^ *```.*?^ *```)", markdown, flags=re.M | re.S)
+    for i in range(0, len(parts), 2):
+        parts[i] = re.sub(r"^(?!- |\d+\. )(\S.*\n)(?=- |1\. )", r"\1\n", parts[i], flags=re.M)
+        parts[i] = re.sub(r"^ {2,3}(?=- |\d\. )", "    ", parts[i], flags=re.M)
+    return "".join(parts)
 
 
 def on_page_markdown(markdown, page, **_):
@@ -94,7 +105,7 @@ def on_page_markdown(markdown, page, **_):
             return f"{image}[{text}]({path}{mark}{anchor})"
         return f"[{text}]({REPOSITORY}/blob/HEAD/{target.relative_to(ROOT)}{mark}{anchor})" if REPOSITORY else text
 
-    return CODE_OR_LINK.sub(rewrite, markdown)
+    return CODE_OR_LINK.sub(rewrite, adapt_lists(markdown))
 
 
 def on_page_content(html, **_):
