@@ -8,6 +8,7 @@ use_directory_urls: false
 strict: true
 hooks: [hooks.py]
 extra_css: [site.css]
+extra_javascript: [site.js]
 
 # The pages make no request to another host. Web fonts would, and so would `repo_url`, which fetches the number of stars.
 theme:
