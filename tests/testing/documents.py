@@ -1,4 +1,4 @@
-"""Compares the output of commands with the output that a document shows."""
+"""Finds the commands of a document, and compares their output with the output that it shows."""
 import re
 
 
@@ -6,3 +6,18 @@ def pattern(line):
     """Returns a pattern for a whole line. `…` stands for any text, including none."""
     parts = [r"\s+".join(map(re.escape, part.split())) for part in line.split("…")]
     return r"^\s*" + r".*".join(parts) + r"\s*$"
+
+
+def steps(text):
+    """Returns the console blocks as [(section, command, [lines shown])]."""
+    found, section = [], ""
+    for title, block in re.findall(r"^#+ (.*?)$|^```console\n(.*?)^```$", text, re.S | re.M):
+        section = title or section
+        if re.match(r"node\d\$ ", block):  # Procedures for several machines have drills of their own.
+            continue
+        for line in block.splitlines():
+            if line.startswith("$ "):
+                found.append((section, line[2:], []))
+            else:
+                found[-1][2].append(line)
+    return found

@@ -1,7 +1,8 @@
 """Runs the commands of README.md and docs/guides, and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
-redis-server. The first node writes audit.log. The guide to shards has clusters of its own.
+redis-server. The first node writes audit.log. The guide to shards has clusters of its own, and
+first_application_test.py follows the first application.
 """
 import contextlib
 import itertools
@@ -16,7 +17,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
-from testing.documents import pattern
+from testing.documents import pattern, steps
 from testing.resp import Client
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -25,23 +26,9 @@ GUIDES = paths.ROOT / "docs" / "guides"
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
+WITH_OWN_CLUSTER = ("first-application.md", "shards.md")
 SECONDS = 60
 FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end)"
-
-
-def steps(text):
-    """Returns the console blocks as [(section, command, [lines shown])]."""
-    found, section = [], ""
-    for title, block in re.findall(r"^#+ (.*?)$|^```console\n(.*?)^```$", text, re.S | re.M):
-        section = title or section
-        if re.match(r"node\d\$ ", block):  # Procedures for several machines have drills of their own.
-            continue
-        for line in block.splitlines():
-            if line.startswith("$ "):
-                found.append((section, line[2:], []))
-            else:
-                found[-1][2].append(line)
-    return found
 
 
 class Reader:
@@ -103,7 +90,7 @@ class Reader:
 
 
 @pytest.mark.parametrize("page", [path.name for path in sorted(GUIDES.glob("*.md"))
-                                  if steps(path.read_text()) and path.name != "shards.md"])
+                                  if steps(path.read_text()) and path.name not in WITH_OWN_CLUSTER])
 def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
     cluster = Cluster(FAULTS | STEADY, metrics=True)
     cluster.servers[0].args["log.audit-file"] = tmp_path / "audit.log"
