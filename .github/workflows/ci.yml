@@ -3,8 +3,8 @@ name: CI
 on:
   push:
     branches: [main]
-    tags: ["v*"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -63,29 +63,3 @@ jobs:
         with:
           name: test-logs-${{ strategy.job-index }}
           path: build*/test-logs/
-
-  dist:
-    if: github.ref_type == 'tag'
-    needs: ci
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    container:
-      image: debian:12
-      # buildah mounts the layers of the image.
-      options: --init --privileged
-    steps:
-      - name: Install make
-        run: |
-          apt-get update
-          apt-get install -y --no-install-recommends ca-certificates make
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - name: Run make dist
-        # The container's own file system is an overlay, on which no further one can be mounted.
-        run: STORAGE_DRIVER=vfs make dist TAG="$GITHUB_REF_NAME" ARGS="--isolation chroot"
-      - uses: actions/upload-artifact@v4
-        with:
-          name: kiwi-${{ github.ref_name }}
-          path: build-release/dist/
-          if-no-files-found: error
