@@ -12,8 +12,9 @@ import shutil
 import pytest
 
 from containers import LIMITS, SECONDS, Podman
-from testing import debian, paths
+from testing import debian, first_app, paths
 from testing.debian import run
+from testing.documents import shows, steps
 from testing.resp import ok
 from testing.server import Reference
 from testing.wait import wait_until
@@ -259,3 +260,29 @@ def test_lost_volumes_bootstrap_no_second_cluster_and_recover_brings_the_data_ba
     ctl("recover", "--from=/backups/monday", "--yes")
     project.up()
     project.await_reply("hello", "GET", "greeting")
+
+
+def test_the_guide_to_the_first_application_works_in_containers(podman, tmp_path):
+    limits, log = tmp_path / "limits.json", tmp_path / "shop.out"
+    limits.write_text(json.dumps({"services": {name: {"ulimits": LIMITS} for name in (*NODES, "create")}}))
+
+    def shell(command):
+        command = command.replace("docker compose", f"{ENGINE[0]} --file compose.yaml --file {limits}")
+        return podman.beside("bash", "-c", f"cd {first_app.FOLDER}; {command}", check=False)
+
+    def await_shop(*lines):
+        wait_until(f"the shop prints {lines}", lambda: log.exists() and shows(log.read_text(), lines), SECONDS)
+    try:
+        for _, command, shown in steps(first_app.PAGE.read_text()):
+            if command.startswith("./shop.py"):
+                pid = shell(f"source .env; {command} &>{log} & echo $!")
+                await_shop(*shown)
+            else:
+                command = command.replace("redis-cli", "redis-cli --no-raw")  # The reader has a terminal.
+                wait_until(f"`{command}` prints {shown}", lambda: shows(shell(command), shown), SECONDS, 0.5)
+        await_shop("127.0.0.1:7001 is unavailable…")
+        shell(f"kill -INT {pid}")
+        await_shop("orders placed: …")
+        assert re.search(r"placed: (\d+), shipped: \1$", log.read_text())
+    finally:
+        shell("docker compose down --volumes")

@@ -8,6 +8,11 @@ def pattern(line):
     return r"^\s*" + r".*".join(parts) + r"\s*$"
 
 
+def shows(output, lines):
+    """Returns true if the output has each of the lines."""
+    return all(re.search(pattern(line), output, re.M) for line in lines)
+
+
 def steps(text):
     """Returns the console blocks as [(section, command, [lines shown])]."""
     found, section = [], ""

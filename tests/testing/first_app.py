@@ -4,6 +4,7 @@ import re
 from testing import paths
 
 FOLDER = paths.ROOT / "examples" / "first_app"
+PAGE = paths.ROOT / "docs" / "guides" / "first-application.md"
 
 
 def variables():

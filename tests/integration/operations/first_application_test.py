@@ -12,17 +12,11 @@ import redis
 
 from testing import paths
 from testing.debian import run
-from testing.documents import pattern, steps
-from testing.first_app import FOLDER, node_environments, variables
+from testing.documents import shows, steps
+from testing.first_app import FOLDER, PAGE, node_environments, variables
 from testing.ports import free_port
 from testing.server import Server
 from testing.wait import wait_until
-
-PAGE = (paths.ROOT / "docs/guides/first-application.md").read_text()
-
-
-def shows(output, lines):
-    return all(re.search(pattern(line), output, re.M) for line in lines)
 
 
 class Compose:
@@ -102,12 +96,10 @@ class Shop:
 
 def test_the_shop_survives_the_kill_of_the_leader(tmp_path):
     compose = Compose()
-
-    def local(text):
-        return re.sub(r":700(\d)", lambda m: f":{compose.nodes['kiwi' + m[1]].port}", text)
-    after_kill, summary = (block.splitlines() for block in re.findall(r"```text\n(.*?)```", local(PAGE), re.S))
+    page = re.sub(r":700(\d)", lambda m: f":{compose.nodes['kiwi' + m[1]].port}", PAGE.read_text())
+    after_kill, summary = (block.splitlines() for block in re.findall(r"```text\n(.*?)```", page, re.S))
     with contextlib.ExitStack() as stack:
-        for _, command, shown in steps(local(PAGE)):
+        for _, command, shown in steps(page):
             if command.startswith("./shop.py"):
                 shop = stack.enter_context(contextlib.closing(Shop(command, tmp_path / "shop.out")))
                 shop.await_lines(shown)
