@@ -99,7 +99,7 @@ def page():
         options.add_argument(flag)
     with webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options) as driver:
         driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride",
-                               {"width": 1280, "height": 1222, "deviceScaleFactor": 1, "mobile": False})
+                               {"width": 1280, "height": 774, "deviceScaleFactor": 1, "mobile": False})
         yield Page(driver)
 
 
