@@ -533,8 +533,9 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
       stopwatch.Stop();
       return true;
     };
-    events_.Around(stripes, position.access,
-                   [&] { RunTransaction(*keyspace_, position.access, seed, steps, visit); });
+    events_.Around(stripes, position.access, [&] {
+      RunTransaction(*keyspace_, position.access, seed, stripes, steps, visit);
+    });
   }
   watch_.EndRecord();
   return {};

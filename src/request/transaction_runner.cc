@@ -283,7 +283,8 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
   const size_t parts = batch.outcome.deferred.parts();
 
   reply.Array(queue.size());
-  RunTransaction(*keyspace_, access, seed, steps, [&](size_t i, const auto& run_write) {
+  const auto exclusive = queue.has_write() ? exec.transaction->Stripes() : keyspace::StripeSet();
+  RunTransaction(*keyspace_, access, seed, exclusive, steps, [&](size_t i, const auto& run_write) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
     const std::vector<std::string_view> args = queued.Args();
     const Call call{*queued.command, args, queued.db, exec.tracked};

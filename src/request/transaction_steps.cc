@@ -5,9 +5,7 @@
 
 #include "commands/scripting/script_call.h"
 #include "keyspace/slot_states.h"
-#include "keyspace/tier/tier.h"
 #include "keyspace/watch.h"
-#include "request/thread_state.h"
 
 namespace kiwi::request {
 namespace {
@@ -53,17 +51,6 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
     if (headroom) estimate.LimitGrowth(headroom->Allowance());
   }
   return TransactionVerdict::kRun;
-}
-
-keyspace::StripeSet StripesToSpill(std::span<const TransactionStep> steps) {
-  keyspace::StripeSet stripes;
-  // A net loop must not wait for the disk, and runs no transaction with cold keys.
-  if (keyspace::Tier::Get() == nullptr || CurrentLoop() != nullptr) return stripes;
-  for (const TransactionStep& step : steps) {
-    if (step.write != nullptr)
-      stripes.Merge(commands::CommandTable::Stripes(*step.write, step.args));
-  }
-  return stripes;
 }
 
 }  // namespace kiwi::request

@@ -16,6 +16,7 @@
 #include "commands/core/runaways.h"
 #include "keyspace/tier/spiller.h"
 #include "raft/node/entry_codec.h"
+#include "request/thread_state.h"
 #include "request/transaction.h"
 
 namespace kiwi::request {
@@ -43,20 +44,17 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     const raft::Watches& watches,
                                     std::span<const TransactionStep> steps);
 
-// Returns the stripes of the transaction's writes if it must spill between them, or else none. A
-// write makes its values resident, and nobody else can spill from a stripe that is held.
-keyspace::StripeSet StripesToSpill(std::span<const TransactionStep> steps);
-
 // Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.
+// `exclusive` has stripes that the caller holds exclusively.
 //
 // Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must
 // call `run_write(reply, deferred, client_id)` exactly once. `visit` returns false to skip the
 // remaining steps, which only a transaction without writes may do.
 template <typename Visit>
 void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
-                    uint64_t seed, std::span<const TransactionStep> steps, const Visit& visit) {
+                    uint64_t seed, keyspace::StripeSet exclusive,
+                    std::span<const TransactionStep> steps, const Visit& visit) {
   commands::Budget budget(keyspace);
-  const keyspace::StripeSet to_spill = StripesToSpill(steps);
   uint64_t ordinal = 0;  // The step's position in the log record.
   for (size_t i = 0; i < steps.size(); ++i) {
     const TransactionStep& step = steps[i];
@@ -74,7 +72,10 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     };
     if (!visit(i, run_write)) return;
     if (step.logged) ++ordinal;
-    if (!to_spill.empty()) (void)keyspace.spiller().Relieve(0, to_spill);
+    // A write makes its values resident, and nobody else can spill from the locked stripes. A net
+    // loop must not wait for the disk, and runs no transaction with cold keys.
+    if (step.write != nullptr && CurrentLoop() == nullptr)
+      (void)keyspace.spiller().Relieve(0, exclusive);
   }
   if (budget.work_left() < 0 && commands::CountsAllRunaways(access))
     commands::NoteRunaway(keyspace.records(), access);
