@@ -209,6 +209,8 @@ def test_a_cold_a_tiered_and_an_untiered_node_agree(tmp_path, seed, pytestconfig
     run = Run(tmp_path, seed, nodes=3, without=["restored-backup"])
     run.cluster.nodes[1].args |= COLD
     run.cluster.nodes[2].args["storage.tier-memory"] = "16mb"
+    if paths.is_sanitized():
+        run.settings["pace"] = 10  # At the usual pace, the cold node would hardly catch up after a restart.
     run.start()
     # Only values that exceed its limit make the tiered node spill, and then those of the clients leave as well.
     with run.cluster.leader().client() as client:
