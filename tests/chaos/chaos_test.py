@@ -206,7 +206,7 @@ def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
 @pytest.mark.suite("consensus")
 @pytest.mark.timeout(1200)
 def test_a_cold_a_tiered_and_an_untiered_node_agree(tmp_path, seed, pytestconfig):
-    run = Run(tmp_path, seed, nodes=3, without=["restored-backup"])
+    run = Run(tmp_path, seed, nodes=3, without=["restored-backup", "membership"])  # New nodes would have no tier.
     run.cluster.nodes[1].args |= COLD
     run.cluster.nodes[2].args["storage.tier-memory"] = "16mb"
     if paths.is_sanitized():

@@ -203,7 +203,15 @@ def wait_condition(server, name):
 
 def wait_equal(servers):
     """Waits until all servers have the same applied index and the same data."""
+    states = []
+
     def equal():
-        first, *others = [(server.status().get("applied_index"), server.ask("DEBUG", "DIGEST")) for server in servers]
+        # All indexes come first, because even an idle cluster appends entries during a slow digest.
+        indexes = [server.status().get("applied_index") for server in servers]
+        states[:] = zip(indexes, [server.ask("DEBUG", "DIGEST") for server in servers])
+        first, *others = states
         return None not in first and not isinstance(first[1], RespError) and all(other == first for other in others)
-    wait_until("all nodes have the same data", equal, pause=0.05)
+    try:
+        wait_until("all nodes have the same data", equal, pause=0.05)
+    except TimeoutError as error:
+        raise TimeoutError(f"{error}; their indexes and digests are {states}") from None
