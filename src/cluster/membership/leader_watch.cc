@@ -227,7 +227,7 @@ FollowerReport LeaderWatch::Report(raft::NodeId leader, bool wants_pings) {
     busy = busy || core.log().persisted() < last_index || !core.MayHoldLease() ||
            core.applied_index() < core.commit_index();
   });
-  const raft::PeerLinkStats link = transport_.StatsOf(leader);
+  raft::PeerLinkStats link = transport_.StatsOf(leader);
   const bool writes_wait = node_.proposer().flow().waiting;
 
   MutexLock lock(mu_);
