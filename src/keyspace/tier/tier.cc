@@ -33,8 +33,8 @@ void Tier::Closer::operator()(Tier* tier) const {
 void Tier::Abandon(const Status& why) const {
   static Mutex first;  // Other threads that meet the fault wait here for the end.
   MutexLock lock(first);
-  KIWI_LOG(kError, "a value in the cold store is unreadable dir={} error=\"{}\"",
-           options_.store.path, why.ToString());
+  KIWI_LOG(kError, "the cold store is unreadable dir={} error=\"{}\"", options_.store.path,
+           why.ToString());
   if (options_.restart) options_.restart();
   FlushLog();
   _exit(1);

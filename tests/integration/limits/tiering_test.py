@@ -225,7 +225,7 @@ def test_a_damaged_row_restarts_the_node_once_and_never_gives_a_wrong_reply(star
     read_until_disconnected(node)
     node.wait_ready()
     assert_values(node)
-    assert "a value in the cold store is unreadable" in node.log.read_text()
+    assert "the cold store is unreadable" in node.log.read_text()
     damage_rows(node)
     read_until_disconnected(node)
     node.expect_exit(1)
