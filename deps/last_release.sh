@@ -1,5 +1,6 @@
 #!/bin/bash
-# Builds the last release in .cache/last-release, from the commit that added the newest golden files.
+# Builds the last release in .cache/last-release, from the commit that added its golden files.
+# Those of the current version do not count, because an upgrade from a version to itself would test nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -8,7 +9,9 @@ if [[ $(git rev-parse --is-shallow-repository) != false ]]; then
   exit 1
 fi
 readonly folder=.cache/last-release
-commit=$(git log -1 --diff-filter=A --format=%H -- "$(printf '%s\n' tests/golden/* | sort -V | tail -n 1)")
+version=$(sed -nE 's/^project\(.* VERSION ([0-9.]+).*/\1/p' CMakeLists.txt)
+golden=$(printf '%s\n' tests/golden/* | grep -vxF "tests/golden/$version" | sort -V | tail -n 1)
+commit=$(git log -1 --diff-filter=A --format=%H -- "$golden")
 if [[ ! -e $folder/$commit ]]; then
   rm -rf "$folder"
   git archive --prefix="$folder/" "$commit" | tar -x
