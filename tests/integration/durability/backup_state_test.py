@@ -188,8 +188,17 @@ def test_a_dead_archiver_is_reported(site):
 
 
 @pytest.mark.slow
-def test_a_locked_out_archiver_is_reported_and_exits(site):
+def test_a_locked_out_archiver_is_reported_until_its_password_file_is_right(site):
     site.set_password("second")
     assert site.leader.command("CLIENT", "KILL", "USER", "archiver") > 0
+    site.await_condition("archive-behind")
+    (site.folder / "password").write_text("second")
+    site.await_restore()
+    site.await_healthy()
+
+
+@pytest.mark.slow
+def test_an_archiver_without_its_rights_is_reported_and_exits(site):
+    ok(site.leader.command("ACL", "SETUSER", "archiver", "nocommands"))
     site.await_condition("archive-behind")
     assert site.archiver.wait(SECONDS) == 1
