@@ -58,7 +58,8 @@ def pytest_generate_tests(metafunc):
 
 def cases(suite, mode, units, slow=False):
     """Returns the parameters of test_unit for `units`, or for all units if it is empty."""
-    known = load_expectations(suite, mode)
+    variants = [name for name, applies in (("cold", Server.cold_args), ("sanitized", paths.is_sanitized())) if applies]
+    known = load_expectations(suite, mode, variants=variants)
     if unknown := set(units) - set(known):
         pytest.fail(f"unknown unit {', '.join(sorted(unknown))}; the units are: {', '.join(known)}", pytrace=False)
     return [pytest.param(suite, mode, unit, known[unit], id=f"{mode}-{unit}",

@@ -10,6 +10,7 @@ REFERENCE_SUITE = "8.1"
 SUITES = (REFERENCE_SUITE, "9.1")
 KIWI_MODES = ("standalone", "cluster-enabled", "leader", "follower", "balanced")
 MODES = (*KIWI_MODES, "valkey")
+VARIANTS = ("cold", "sanitized")
 OWN_SERVER_MODES = ("standalone", "valkey")
 ATTEMPTS_MAX = 3
 LISTS = ("fails", "skipped", "unreached", "timing")
@@ -34,8 +35,11 @@ class Expectation:
     synced: bool = False
 
 
-def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expectations.toml")):
-    """Returns the Expectation of each unit by its name. Raises ValueError if the file is malformed."""
+def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expectations.toml"), variants=()):
+    """Returns the Expectation of each unit by its name. Raises ValueError if the file is malformed.
+
+    `variants` names those of VARIANTS that describe the server.
+    """
     lists = tomllib.loads(path.read_text())
     tables, units = lists.pop("units"), {}
     for name, unit in tables[suite].items():
@@ -47,8 +51,12 @@ def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expect
             modes = entry.get("modes", MODES if kind == "timing" else KIWI_MODES)
             with_unit = {name for name, table in tables.items() if entry["unit"] in table}
             suites = {entry["suite"]} & with_unit if "suite" in entry else with_unit
-            if kind not in LISTS or not suites or set(modes) - set(MODES) or not entry.get("reason"):
-                raise ValueError(f"{path}: unknown list, suite, unit or mode, or no reason in [[{kind}]] {entry}")
+            variant = entry.get("variant")
+            if (kind not in LISTS or not suites or set(modes) - set(MODES) or variant not in (None, *VARIANTS)
+                    or not entry.get("reason")):
+                raise ValueError(f"{path}: an unknown name, or no reason, in [[{kind}]] {entry}")
+            if variant and variant not in variants:
+                continue
             # Behind the load balancer, a test may reach a follower with any of its connections, or with none.
             by_chance = mode == "balanced" and "standalone" not in modes and not {mode, "follower"}.isdisjoint(modes)
             if suite in suites and (mode in modes or by_chance):
@@ -90,7 +98,7 @@ def compare(output, expected):
         return final | {f"the unit ended early, after {len(results)} of {expected.tests} tests"}, timing
     if len(results) != (reachable := expected.tests - len(expected.unreached)):
         final.add(f"the unit reported {len(results)} tests instead of {reachable}")
-    absent = (expected.fails | expected.skipped | expected.timing) - {name for _, name in results}
+    absent = (expected.fails | expected.skipped | expected.timing) - expected.unreached - {name for _, name in results}
     return final | {f"listed, but not in the unit: {name}" for name in absent}, timing
 
 

@@ -99,10 +99,10 @@ def test_only_passes_are_counted():
     assert count_passes(output(a=OK, b=SKIP, c=ERR)) == 1
 
 
-def load_entry(folder, mode, entry, suite="8.1"):
+def load_entry(folder, mode, entry, suite="8.1", variants=()):
     path = folder / "expectations.toml"
     path.write_text(f"units.'8.1'.x.tests = 1\nunits.'9.1'.x.tests = 1\nfails = [{{ tests = ['a'], {entry} }}]")
-    return load_expectations(suite, mode, path)["x"]
+    return load_expectations(suite, mode, path, variants)["x"]
 
 
 def test_entry_applies_only_in_its_modes(tmp_path):
@@ -117,10 +117,16 @@ def test_entry_applies_only_to_its_suite(tmp_path):
     assert load_entry(tmp_path, "standalone", entry, "8.1").fails == set()
 
 
+def test_entry_applies_only_to_its_variant(tmp_path):
+    entry = "unit = 'x', reason = 'r', variant = 'cold'"
+    assert load_entry(tmp_path, "standalone", entry, variants=["cold"]).fails == {"a"}
+    assert load_entry(tmp_path, "standalone", entry, variants=["sanitized"]).fails == set()
+
+
 @pytest.mark.parametrize("entry", ["unit = 'x'", "unit = 'y', reason = 'r'", "unit = 'x', reason = 'r', modes = ['m']",
                                    "unit = 'x', reason = 'r', suite = '7.0'"])
 def test_malformed_entry_is_refused(tmp_path, entry):
-    with pytest.raises(ValueError, match="unknown list, suite, unit or mode, or no reason"):
+    with pytest.raises(ValueError, match="an unknown name, or no reason"):
         load_entry(tmp_path, "standalone", entry)
 
 
