@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY
+from testing.server import COLD
 from testing.shards import shard_status
 from testing.wait import wait_until
 from watched_cluster import Load, Prometheus
@@ -62,7 +63,7 @@ def test_every_panel_shows_data(start_cluster):
     left = list(queries())
     assert len(left) > 50, "the dashboards are gone"
 
-    cluster = start_cluster(STEADY, metrics=True)
+    cluster = start_cluster(STEADY | COLD, metrics=True)
     with Load(cluster), Prometheus(cluster) as prometheus:
         wait_for_data(prometheus, left)
         clusters = prometheus.get("label/job/values", **{"match[]": "kiwi_info"})

@@ -143,18 +143,19 @@ def test_an_automatic_recovery_yields_to_one_that_an_operator_has_made_elsewhere
 
 @pytest.mark.slow
 def test_the_nodes_recover_from_a_second_power_cut_during_the_copying(start_cluster):
-    cluster = start_cluster({**LAX, "raft.snapshot-bytes-per-second": "64kb"})
+    """No rate limit applies to a snapshot that the quorum needs, so only its size makes the copying last."""
+    cluster = start_cluster(LAX)
     nodes = cluster.servers
-    ok(cluster.leader().command("SET", "ballast", os.urandom(2_000_000)))
+    ok(cluster.leader().command("SET", "ballast", os.urandom(30_000_000)))
     sync_a_key_and_cut_the_power(cluster)
     for node in nodes:
         crash_machine(node, "two")
     wait_until("all have begun the generation", lambda: all(node.status().get("generation") == 2 for node in nodes))
-    wait_until("two nodes copy the data", lambda: sum("recovering" in node.conditions() for node in nodes) >= 2)
+    wait_until("a node copies the data",
+               lambda: any("receiving a snapshot" in node.log.read_text() for node in nodes), pause=0.01)
     for node in nodes:
         node.kill()
     for node in nodes:
-        del node.args["raft.snapshot-bytes-per-second"]
         crash_machine(node, "three")
     for node in nodes:
         wait_condition(node, "recovered-after-power-cut")

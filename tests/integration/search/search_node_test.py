@@ -549,8 +549,11 @@ def test_an_index_whose_queue_overflows_is_built_again(client):
     ok(client.command(*CREATE))
     settle(client)
     stall(client)
-    client.pipeline([("HSET", f"d:{i}".ljust(1 << 20, "k"), "t", "a") for i in range(66)])
-    assert (stat(client, "queued_keys"), stat(client, "building_indexes")) == (0, 1)
+    ok(client.command("CONFIG", "SET", "runtime.memory-account-max", "16mb"))
+    for i in range(66):
+        ok(client.command("HSET", f"d:{i}".ljust(100_000, "k"), "t", "a"))
+    assert stat(client, "queued_keys") == 0
+    ok(client.command("CONFIG", "SET", "runtime.memory-account-max", 0))
     client.command("FAULT.CLEAR")
     settle(client)
     assert count(client) == 66

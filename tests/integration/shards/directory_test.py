@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY, create
+from testing.ctl import ctl, on_raft_ports, succeeded
 from testing.ports import free_port
 from testing.resp import as_dict, error_of, ok
 from testing.shards import (SLOTS, Shards, await_migration, await_state, key_slot, migrate_command, raft_address,
@@ -280,7 +281,11 @@ def test_directory_follows_members_and_addresses(start_shards):
     for moved, other, index in ((two, one, 1), (one, two, 0)):
         moved.stop()
         moved.args["raft.port"] = free_port()
-        moved.start()
+        # A shard whose voters have all moved could be a copy, so it waits for the operator.
+        await_state(moved.start(wait=False), "waiting")
+        words, env = on_raft_ports([moved], "address")
+        succeeded(ctl(*words, env=env))
+        moved.wait_ready()
         wait_until("the new address is known",
                    lambda: listed(other, "nodes")[index][0]["raft-address"] == raft_address(moved))
     member = shards.clusters[1].new_node()

@@ -213,10 +213,9 @@ def test_a_member_without_cluster_enabled_is_unhealthy_and_does_not_lead(start_s
     wait_until("it votes", lambda: plain.id in cluster.voters())
     wait_until("it is unhealthy", lambda: "lacks cluster-enabled" in str(get(plain.args["metrics.port"], "/health")))
     assert error_of(plain.command("GET", "key")).startswith("LOADING waiting")
-    term = first.status()["term"]
     assert error_of(first.command("RAFT.TRANSFER_LEADER", plain.id))
-    assert plain.status()["term"] == term
     ok(first.command("SET", "key", 1))
+    assert f"leader changed leader={plain.id} " not in plain.log.read_text()
 
 
 def test_the_row_of_a_node_without_quorum_names_its_condition(start_shards):
