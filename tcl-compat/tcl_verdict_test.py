@@ -62,6 +62,7 @@ def test_listed_test_must_exist(kind):
 
 def test_unreached_test_is_not_reported():
     assert verdict(Expectation(2, skipped={"a"}, unreached={"b"}), output(a=SKIP)) == []
+    assert verdict(Expectation(2, fails={"b"}, unreached={"b"}), output(a=OK)) == []
 
 
 def test_dropped_tests_fail():
@@ -124,7 +125,8 @@ def test_entry_applies_only_to_its_variant(tmp_path):
 
 
 @pytest.mark.parametrize("entry", ["unit = 'x'", "unit = 'y', reason = 'r'", "unit = 'x', reason = 'r', modes = ['m']",
-                                   "unit = 'x', reason = 'r', suite = '7.0'"])
+                                   "unit = 'x', reason = 'r', suite = '7.0'",
+                                   "unit = 'x', reason = 'r', variant = 'v'"])
 def test_malformed_entry_is_refused(tmp_path, entry):
     with pytest.raises(ValueError, match="an unknown name, or no reason"):
         load_entry(tmp_path, "standalone", entry)

@@ -224,7 +224,9 @@ def test_a_removed_node_disconnects_its_clients(start_cluster):
     ok(removed.command("FAULT.CLEAR"))
     for client in waits:
         reply = client.read()
-        assert isinstance(reply, RespError) and reply.startswith("LOADING "), reply
+        # The node leaves Raft a moment before it refuses clients, which ends their wait for a leader.
+        assert isinstance(reply, RespError), reply
+        assert reply.startswith(("LOADING fenced: ", "LOADING This node knows no leader")), reply
         expect_end(client)
     expect_end(idle)
 

@@ -545,13 +545,14 @@ def test_a_query_waits_for_large_documents_and_is_not_starved_by_them(node, clie
 
 
 @pytest.mark.slow
-def test_an_index_whose_queue_overflows_is_built_again(client):
+def test_an_index_whose_queue_overflows_is_built_again(node, client):
     ok(client.command(*CREATE))
     settle(client)
     stall(client)
     ok(client.command("CONFIG", "SET", "runtime.memory-account-max", "16mb"))
     for i in range(66):
         ok(client.command("HSET", f"d:{i}".ljust(100_000, "k"), "t", "a"))
+    wait_until("the queue overflows", lambda: "too many keys have changed" in node.log.read_text())
     assert stat(client, "queued_keys") == 0
     ok(client.command("CONFIG", "SET", "runtime.memory-account-max", 0))
     client.command("FAULT.CLEAR")
