@@ -79,6 +79,10 @@ def documents_before_checkpoint():
     yield ("FT.ALTER", "hashes", "SCHEMA", "ADD", "colour", "TAG")
     yield ("HSET", "item:1", "colour", "green")
     yield ("EVENTS", "ADD", "changes", "PREFIX", "string:", "ON", "*", "MAXLEN", 100, "VALUES")
+    for stream in ("lossy", "reset"):  # A string takes the key of each stream, so its events are lost.
+        yield ("EVENTS", "ADD", stream, "PREFIX", "event:", "ON", "set", "MAXLEN", 10)
+        yield ("SET", stream, "no stream")
+    yield ("SET", "event:1", "lost")
 
 
 def shared_state():
@@ -88,6 +92,7 @@ def shared_state():
     yield ("FUNCTION", "LOAD", LIBRARY)
     yield ("SCRIPT", "LOAD", SCRIPT)
     yield ("CONFIG", "SET", "hash-max-listpack-entries", 99)
+    yield ("CONFIG", "SET", "maxmemory-evict-databases", 3, "maxmemory-protected-percent", 40)
 
 
 def after_checkpoint():
@@ -133,6 +138,8 @@ def after_checkpoint():
     yield ("RENAME", "many:9", "renamed")
     yield ("SETRANGE", "string:raw", 10, "patched")
     yield ("PERSIST", "hash:expiring")
+    yield ("EVENTS", "RESET", "reset")
+    yield ("SET", "event:2", "lost")
 
 
 def random_commands():
@@ -191,4 +198,8 @@ def observe(client):
         seen["EVENTS LIST"] = str([rule[:10] for rule in rules])  # These fields define the rule.
         seen["XLEN changes"] = client.command("XLEN", "changes")
         seen["FT.SEARCH items"] = str(ok(client.command("FT.SEARCH", "items", "@colour:{green}", "NOCONTENT")))
+    if client.command("EXISTS", "lossy"):
+        seen["lost events"] = [rule[rule.index(b"lost") + 1] for rule in rules]
+        for name in ("maxmemory-evict-databases", "maxmemory-protected-percent"):
+            seen[f"CONFIG GET {name}"] = client.command("CONFIG", "GET", name)[1].decode()
     return seen
