@@ -137,7 +137,7 @@ docs: $(if $(filter manifests site,$(NAME)),,test-deps programs)
 docs: ## generate docs/reference, the site in build/site (NAME=site), the Kubernetes manifests (NAME=manifests; needs micromamba) or docs/grafana/*.png (NAME=pictures)
 	@$(call named,reference)
 
-### Benchmarks, which update docs/performance.md and docs/performance-details.md
+### Benchmarks, which update docs/performance*.md
 
 BUILD_BENCH = deps/install.sh bench && $(CONFIGURE) default -DKIWI_BENCHMARKS=ON && $(NINJA) build
 BENCH = $(PYTHON) tests/bench

@@ -1,11 +1,11 @@
-"""Draws throughput and latency over time, and misses against memory, as SVG."""
+"""Draws bars, figures over time, and misses against memory, as SVG."""
 import math
 
 COLOURS = ("#2e7d32", "#1565c0", "#c62828", "#6a1b9a", "#ef6c00")
 WIDTH, HEIGHT = 250, 140  # The size of one panel.
 LEFT, TOP, STEP = 50, 50, 305
 ROW = TOP + HEIGHT + 40
-PANELS = (("rate", "thousand a second"), ("p99_ms", "p99, ms"), ("max_ms", "longest wait, ms"))
+PAGE_WIDTH, MARGIN = 440, 12  # A picture of this width is still legible on a phone.
 
 
 def text(x, y, content, anchor="start", colour="#333"):
@@ -18,51 +18,58 @@ def round_step(span):
     return next(unit * factor for factor in (1, 2, 5, 10) if unit * factor * 5 >= span)
 
 
-def axis(key, values):
-    """Returns the ticks as (value, label), and a function that maps a value to a height between 0 and 1."""
-    if key == "rate":
-        step = round_step(max(values))
-        count = math.ceil(max(values) / step)
-        return [(i * step, f"{i * step / 1000:g}") for i in range(count + 1)], lambda value: value / (count * step)
-    low, high = math.floor(math.log10(min(values))), math.floor(math.log10(max(values))) + 1
-    return ([(10 ** power, f"{10 ** power:g}") for power in range(low, high + 1)],
-            lambda value: (math.log10(value) - low) / (high - low))
-
-
-def panel(left, key, label, sides):
-    values = [second[key] for rounds in sides.values() for series in rounds for second in series if second[key] > 0]
-    ticks, height = axis(key, values or [1])
-    seconds = max(len(series) for rounds in sides.values() for series in rounds)
-    out = [text(left, TOP - 10, label), text(left + WIDTH, TOP + HEIGHT + 30, "seconds", "end")]
-    for value, name in ticks:
-        y = TOP + HEIGHT * (1 - height(value))
-        out += [f'<path d="M{left} {y:.0f}h{WIDTH}" stroke="#ddd"/>', text(left - 5, y + 4, name, "end")]
-    for second in range(0, seconds + 1, max(1, int(round_step(seconds)))):
-        out.append(text(left + WIDTH * second / seconds, TOP + HEIGHT + 15, second, "middle"))
-    for colour, rounds in zip(COLOURS, sides.values()):
-        for series in rounds:
-            # A second without replies has a rate of zero and no latency.
-            points = " ".join(f"{left + WIDTH * i / seconds:.1f},{TOP + HEIGHT * (1 - height(second[key])):.0f}"
-                              for i, second in enumerate(series, 1) if key == "rate" or second[key] > 0)
-            out.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.2"/>')
-    return out
-
-
-def picture(title, names, columns, rows, elements):
-    width = STEP * columns + 15
-    spacing = max(60, 8 * max(map(len, names)))
-    out = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{rows * ROW}" '
+def picture(title, names, width, height, elements, left=LEFT):
+    spacing = max([60, *(8 * len(name) for name in names)])
+    out = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" '
            'font-family="sans-serif" font-size="12">', '<rect width="100%" height="100%" fill="white"/>',
-           f'<g font-weight="bold">{text(LEFT, 18, title)}']
+           f'<g font-weight="bold">{text(left, 18, title)}']
     out += [text(width - spacing * (len(names) - i), 18, name, colour=colour)
             for i, (name, colour) in enumerate(zip(names, COLOURS))]
     return "\n".join([*out, "</g>", *elements, "</svg>", ""])
 
 
-def svg(title, sides):
-    """Returns a picture with one line for each round. `sides` maps names to rounds, which are lists of seconds."""
-    elements = [part for i, (key, label) in enumerate(PANELS) for part in panel(LEFT + STEP * i, key, label, sides)]
-    return picture(title, sides, len(PANELS), 1, elements)
+def bars(title, names, groups, digits=1, full=0):
+    """Returns a picture. `groups` maps labels to one value for each name. The axis reaches at least `full`."""
+    full = max([full, *(value for values in groups.values() for value in values)])
+    out, y = [], 40
+    for label, values in groups.items():
+        out.append(text(MARGIN, y + 14, label))
+        y += 20
+        for colour, name, value in zip(COLOURS, names, values):
+            length = (PAGE_WIDTH - 2 * MARGIN - 90) * value / full
+            out += [f'<rect x="{MARGIN}" y="{y}" width="{length:.1f}" height="13" fill="{colour}"/>',
+                    text(MARGIN + length + 5, y + 11, f"{value:.{digits}f} {name}", colour=colour)]
+            y += 15
+        y += 4
+    return picture(title, (), PAGE_WIDTH, y + MARGIN, out, MARGIN)
+
+
+def over_time(title, sides):
+    """Returns a picture with a logarithmic axis. `sides` maps names to rounds, which have one value for each second.
+
+    A second without replies has the value 0, and gets no point.
+    """
+    left, top, width, height = 45, 60, PAGE_WIDTH - 45 - 2 * MARGIN, 170
+    everything = [series for rounds in sides.values() for series in rounds]
+    powers = [math.log10(value) for series in everything for value in series if value > 0]
+    low, high, seconds = math.floor(min(powers)), math.floor(max(powers)) + 1, max(map(len, everything))
+
+    def y_of(power):
+        return top + height * (high - power) / (high - low)
+
+    out = [text(left + width, top + height + 30, "seconds", "end")]
+    for power in range(low, high + 1):
+        out += [f'<path d="M{left} {y_of(power):.0f}h{width}" stroke="#ddd"/>',
+                text(left - 5, y_of(power) + 4, f"{10 ** power:g}", "end")]
+    for second in range(0, seconds + 1, max(1, int(round_step(seconds)))):
+        out.append(text(left + width * second / seconds, top + height + 15, second, "middle"))
+    for i, (colour, (name, rounds)) in enumerate(zip(COLOURS, sides.items())):
+        out.append(text(left + 60 * i, top - 14, name, colour=colour))
+        for series in rounds:
+            points = " ".join(f"{left + width * second / seconds:.1f},{y_of(math.log10(value)):.0f}"
+                              for second, value in enumerate(series, 1) if value > 0)
+            out.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.5"/>')
+    return picture(title, (), PAGE_WIDTH, top + height + 40, out, MARGIN)
 
 
 def misses_panel(left, top, title, label, curves):
@@ -91,4 +98,4 @@ def misses_svg(traces):
         for column, (name, sides) in enumerate(traces.items()):
             curves = [[(point[row], point[2]) for point in points] for points in sides.values()]
             elements += misses_panel(LEFT + STEP * column, TOP + ROW * row, name, label, curves)
-    return picture("Misses, percent", next(iter(traces.values())), max(len(traces), 2), 2, elements)
+    return picture("Misses, percent", next(iter(traces.values())), STEP * max(len(traces), 2) + 15, 2 * ROW, elements)

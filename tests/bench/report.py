@@ -1,16 +1,16 @@
-"""Turns the figures of one run of run.py into docs/performance.md and its plots."""
+"""Turns the figures of one run of run.py into the tables of docs/performance-results.md."""
 import os
 import pathlib
 import platform
 import re
 from statistics import median
 
-import plot
 from workloads import (CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, MATCHES, PAGE, PEAK_MEMORY_RATIO,
-                       SHARE_OF_STRINGS, UNCOVERED_COST, WORKLOADS)
+                       SHARE_OF_STRINGS, SHOWN_SECONDS, UNCOVERED_COST, WORKLOADS)
 
 FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate",
                 "private_bytes": "private memory", "get_mean_ms": "GET's mean", "get_p99_ms": "GET's p99"}
+STOLEN_MAX = 0.05  # Above this share of stolen processor time, the machine was not quiet.
 ORDINARY = """\
 Each connection sends one request at a time, with values of 64 bytes. Kiwi's connections are spread evenly over its
 three nodes, as behind one address, so two thirds use a follower. The peer's all go to a primary with two replicas.
@@ -101,9 +101,13 @@ def ratios(kiwi, peer):
     return [ours["rate"] / theirs["rate"] for ours, theirs in zip(kiwi, peer)]
 
 
+def ratio(kiwi, peer):
+    return median(ratios(kiwi, peer))
+
+
 def peer_targets(phase, kiwi, peer):
     """Returns (text, reached) for each target of a phase."""
-    targets = [(f"{phase.ratio} ×", median(ratios(kiwi, peer)) >= phase.ratio)] if phase.ratio else []
+    targets = [(f"{phase.ratio} ×", ratio(kiwi, peer) >= phase.ratio)] if phase.ratio else []
     for key in phase.no_worse:
         ours, theirs = summary(kiwi, key), summary(peer, key)
         targets.append((f"{FIGURE_NAMES[key]} no worse", ours >= theirs if key == "hit_percent" else ours <= theirs))
@@ -111,8 +115,8 @@ def peer_targets(phase, kiwi, peer):
                        ("private_bytes", phase.memory_ratio), ("get_mean_ms", phase.get_ratio),
                        ("get_p99_ms", phase.get_ratio)):
         if limit:
-            ratio = summary(kiwi, key) / summary(peer, key)
-            targets.append((f"{FIGURE_NAMES[key]} at most {limit} × ({ratio:.2f})", ratio <= limit))
+            factor = summary(kiwi, key) / summary(peer, key)
+            targets.append((f"{FIGURE_NAMES[key]} at most {limit} × ({factor:.2f})", factor <= limit))
     return targets
 
 
@@ -137,7 +141,7 @@ def row_cells(run, workload, phase):
     if workload.kind == "replacement":
         targets = replacement_targets(kiwi)
     if phase.share_of:
-        share = median(ratios(kiwi, run["rows"][phase.share_of]["Kiwi"]))
+        share = ratio(kiwi, run["rows"][phase.share_of]["Kiwi"])
         targets.append((f"{SHARE_OF_STRINGS} × strings ({share:.2f})", share >= SHARE_OF_STRINGS))
     if phase.cost_of:
         cost = median(after["processor_us"] / before["processor_us"]
@@ -153,7 +157,7 @@ def row_cells(run, workload, phase):
         private, resident = (summary(rounds, key) / 2**20 for key in ("private_bytes", "peak_bytes"))
         return f"{hits}, {private:,.0f} ({resident:,.0f}) MiB"
 
-    def ratio(peer):
+    def ratio_cell(peer):
         values = ratios(kiwi, peer)
         return f"**{cell(values, 1, 2)}**" if median(values) < 1 else cell(values, 1, 2)
     if phase.route:
@@ -161,7 +165,7 @@ def row_cells(run, workload, phase):
                   for rounds in sides] for kind in ("get", "other")]
     else:
         speed = [[cell([each["rate"] for each in rounds], 1e3) + other_figures(rounds) for rounds in sides],
-                 [] if phase.load or phase.rate else ["", *map(ratio, peers)]]
+                 [] if phase.load or phase.rate else ["", *map(ratio_cell, peers)]]
     disk = [f"disk: {run['disk_ms'][workload.name]:,.0f}"] if workload.name in run["disk_ms"] else []
     columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row, *speed,
                [f"{summary(rounds, 'processor_us'):.1f}" for rounds in sides if "processor_us" in rounds[0]],
@@ -197,6 +201,12 @@ def tables(run):
             "## Other workloads", "", *table(run, [row for row in titled_phases() if row not in spread + zoned]), ""]
 
 
+def noise_warning(stolen):
+    """Returns a sentence that names the workloads which did not have a quiet machine, or "" if all did."""
+    busy = ", ".join(f"`{name}` ({share:.0%})" for name, share in stolen.items() if share > STOLEN_MAX)
+    return busy and f"**The hypervisor took more than {STOLEN_MAX:.0%} of the processor time** in {busy}."
+
+
 def conditions(run):
     peers = "; ".join(f"{side['name']} {side['version']}, {side['origin']}" for side in run["sides"][1:])
     out = [f"- Machine: {run['machine']}. Nothing was measured on more cores than these.",
@@ -204,8 +214,11 @@ def conditions(run):
            f"- Kiwi: version {run['sides'][0]['version']}, from `{run['build']}`.",
            f"- Peers: {peers}. Targets refer to {run['sides'][1]['name']}."]
     out += [f"- {name.capitalize()} was not available." for name in run["absent"]]
+    if noise := noise_warning(run["stolen"]):
+        out.append(f"- {noise}")
     if run["scale"] != 1:
-        out.append(f"- **Durations were multiplied by {run['scale']:g}** (`--scale`). The table has the real ones.")
+        out.append(f"- **Durations were multiplied by {run['scale']:g}** (`--scale`), but a published run keeps "
+                   f"{SHOWN_SECONDS} s for the rounds that Performance shows. The tables have the real ones.")
     if run["data_scale"] != 1:
         out.append(f"- **Data sizes were {run['data_scale']:g} times those that this page names** (`--data-scale`).")
     out += [f"- Kiwi ran with `{key} {value}`." for key, value in run["kiwi_options"].items()]
@@ -213,32 +226,13 @@ def conditions(run):
     return out
 
 
-def plots(run):
-    """Returns {file name: (title, SVG)} for the phases that lasted long enough to draw a line."""
-    pictures = {}
-    for workload, phase in titled_phases():
-        sides = {name: [each["series"] for each in rounds] for name, rounds in run["rows"].get(phase.title, {}).items()}
-        if any(len(series) > 1 for rounds in sides.values() for series in rounds):
-            name = f"{workload.name}-{workload.phases.index(phase) + 1}.svg"
-            pictures[name] = phase.title, plot.svg(phase.title, sides)
-    return pictures
-
-
 def write(folder, run):
-    """Replaces performance.md and the plots in performance/ under `folder`."""
-    pictures = plots(run)
-    (folder / "performance").mkdir(parents=True, exist_ok=True)
-    for old in (folder / "performance").glob("*.svg"):
-        old.unlink()
-    for name, (_, picture) in pictures.items():
-        (folder / "performance" / name).write_text(picture)
-    page = ["# Performance", "",
-            "`make bench` generates this page from one run. [More measurements](performance-details.md) cover etcd,",
-            "failover, priorities and thread pools.", "", *conditions(run), "",
+    """Replaces performance-results.md in `folder`."""
+    page = ["# Benchmark results", "",
+            "`make bench` generates these tables from one run. [Performance](performance.md) explains the main ones.",
+            "", *conditions(run), "",
             "Figures are medians of the rounds, with their range in parentheses. The longest wait is the worst of all",
             "rounds. A ratio is Kiwi's throughput divided by the peer's. Losses and missed targets are bold.", "",
-            *tables(run),
-            "## Over time", "", "Each line is one round, with a point for each second.", "",
-            *(f"![{title}](performance/{name})\n" for name, (title, _) in pictures.items()),
-            "## Method", "", METHOD]
-    (folder / "performance.md").write_text("\n".join(page))
+            *tables(run), "## Method", "", METHOD]
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "performance-results.md").write_text("\n".join(page))

@@ -1,9 +1,11 @@
-"""Checks the page that report.py generates from known figures."""
+"""Checks the pages that report.py and overview.py generate from known figures."""
 import re
 from xml.etree import ElementTree
 
+import overview
 import report
 from testing import paths
+from workloads import SHOWN, SHOWN_SECONDS, WORKLOADS
 
 HOT = "SET 1,000 hot keys of that 1 GB, pipeline 16"
 PEAKS = {"peak_bytes": 1 << 20, "private_bytes": 1 << 20}
@@ -15,12 +17,15 @@ def turn(rate, max_ms):
     return second | {"series": [second, stalled, second]}
 
 
-def generate(folder, rows, **changes):
+def run_of(rows, **changes):
     sides = [{"name": name, "version": "9.1.0", "origin": "from conda-forge"} for name in ("Kiwi", "Valkey")]
-    report.write(folder, {"date": "2026-01-01", "build": "", "machine": "", "load": 0, "sides": sides, "absent": [],
-                          "scale": 1, "data_scale": 1, "kiwi_options": {}, "rows": rows, "disk_ms": {},
-                          "failures": {}} | changes)
-    return (folder / "performance.md").read_text()
+    return {"date": "2026-01-01", "build": "", "machine": "", "load": 0, "sides": sides, "absent": [], "scale": 1,
+            "data_scale": 1, "kiwi_options": {}, "rows": rows, "disk_ms": {}, "stolen": {}, "failures": {}} | changes
+
+
+def generate(folder, rows, **changes):
+    report.write(folder, run_of(rows, **changes))
+    return (folder / "performance-results.md").read_text()
 
 
 def test_one_stall_misses_the_target(tmp_path):
@@ -28,8 +33,6 @@ def test_one_stall_misses_the_target(tmp_path):
                                      "Valkey": [turn(100, 50)] * 3}}, disk_ms={"fill-1gb": 270})
     assert "| 900<br>50<br>disk: 270 |" in page
     assert "1.2 ×: yes<br>longest wait no worse: **no**" in page
-    assert "(performance/fill-1gb-2.svg)" in page
-    ElementTree.parse(tmp_path / "performance" / "fill-1gb-2.svg")
 
 
 def test_tails_and_peaks_have_their_targets(tmp_path):
@@ -71,14 +74,35 @@ def test_titles_are_unique():
 
 
 def test_a_partial_run_says_what_is_missing(tmp_path):
-    page = generate(tmp_path, {}, scale=0.5, failures={"set-4kb": "the server replied -OOM"})
+    page = generate(tmp_path, {}, scale=0.5, failures={"set-4kb": "the server replied -OOM"},
+                    stolen={"get": 0.3, "tls": 0.01})
+    assert "of the processor time** in `get` (30%).\n" in page
     assert page.count("**not run**") == len(report.titled_phases()) - 1
     assert "**`set-4kb` failed:** the server replied -OOM" in page
     assert "multiplied by 0.5" in page
 
 
+def test_the_overview_is_short_and_leads_with_the_worst_loss(tmp_path):
+    usual = turn(100, 5) | {"processor_us": 1, "get_mean_ms": 1, "get_p99_ms": 1, "other_mean_ms": 1}
+    rows = {title: {"Kiwi": [usual], "Valkey": [usual]} for title in overview.shown_titles()}
+    rows["SET 4 KB"]["Kiwi"] = [usual | {"rate": 25}]
+    overview.write(tmp_path, run_of(rows))
+    page = (tmp_path / "performance.md").read_text()
+    assert len(page.split()) <= 900
+    labels = {name: [each.text for each in ElementTree.parse(tmp_path / name).iterfind("{*}text")]
+              for name in re.findall(r"\?\n\n!\[.*\]\((.*)\)", page)}
+    assert len(labels) == len(list(tmp_path.glob("performance/*"))) == 6
+    assert labels["performance/losses.svg"] == ["SET 4 KB", "0.25 Kiwi"]
+
+
+def test_a_published_run_keeps_the_rounds_of_the_overview_long():
+    assert min(phase.seconds for workload in WORKLOADS if workload.name in SHOWN
+               for phase in workload.scaled(0.01, 1, published=True).phases
+               if phase.title and not phase.requests) == SHOWN_SECONDS
+
+
 def test_the_readme_quotes_the_published_run():
-    page = (paths.ROOT / "docs" / "performance.md").read_text()
+    page = (paths.ROOT / "docs" / "performance-results.md").read_text()
     measured = re.findall(r"`three-.*?\|.*?\|.*?\| <br>\**(\d\.\d\d)", page)
     quoted = re.findall(r"\| (\S+) and (\S+) \| (\S+) and (\S+) \|", (paths.ROOT / "README.md").read_text())
     assert [ratio for column in (0, 2) for row in quoted for ratio in row[column:column + 2]] == measured != []

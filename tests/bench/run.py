@@ -2,8 +2,9 @@
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
 workloads.py lists the workloads. A full run takes about 85 minutes with one peer, and 15 more for the second. It needs
-10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
---only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
+10 GB of memory and 25 GB of disk. The tables of docs/performance-results.md and build/bench/results.json are written
+after each workload. A run with --only, --quick or --kiwi-option writes into build/bench, unless --output names another
+folder.
 
 --against OLD_BINARY compares two builds of Kiwi instead, by default with short rounds of set-64b and get. It prints the
 interval of each ratio, and the exit code is 1 if the new build is slower for sure.
@@ -24,6 +25,7 @@ import time
 from dataclasses import dataclass, replace
 
 import against
+import overview
 import report
 import search
 from testing import certificates, npm, paths
@@ -101,6 +103,12 @@ def probe_disk(folder, seconds):
             os.fdatasync(file.fileno())
             times.append(time.monotonic())
     return 1000 * max(after - before for before, after in zip(times, times[1:]))
+
+
+def processor_ticks():
+    """Returns the machine's processor time that a hypervisor has stolen, and all of its processor time."""
+    *others, stolen = map(int, pathlib.Path("/proc/stat").read_text().split()[1:9])
+    return stolen, stolen + sum(others)
 
 
 def split_cores():
@@ -190,7 +198,7 @@ class Bench:
 
     def measure(self, workload, sides):
         """Returns {title of a phase: {name of a side: [the figures of each round]}}."""
-        workload = workload.scaled(self.args.scale, self.args.data_scale)
+        workload = workload.scaled(self.args.scale, self.args.data_scale, self.args.published)
         if workload.phases[-1].load:
             workload = self.with_fixed_rate(workload, next((side for side in sides if not side.is_kiwi), sides[0]))
         turn = {"replacement": self.replacement_turn, "search": self.search_turn}.get(workload.kind, self.plain_turn)
@@ -376,6 +384,13 @@ def compare_builds(bench, workloads):
     return not any(slower for _, slower in verdicts)
 
 
+def write_overview(folder, run):
+    if run["rows"].keys() >= set(overview.shown_titles()):
+        overview.write(folder, run)
+    else:
+        print(f"{folder / 'performance.md'} was not written, because this run lacks some of its workloads.")
+
+
 def compare_peers(bench, workloads):
     """Returns True unless a workload has failed. A missed target is no failure."""
     args = bench.args
@@ -391,12 +406,15 @@ def compare_peers(bench, workloads):
            "sides": [side.describe() for side in (sides[0], *found.values()) if side],
            "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
-           "rows": {}, "disk_ms": {}, "failures": {}}
+           "rows": {}, "disk_ms": {}, "stolen": {}, "failures": {}}
     BUILD.mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         try:
             own = [sides[0], found[workload.peer]] if workload.peer else sides
+            before = processor_ticks()
             run["rows"] |= bench.measure(workload, list(filter(None, own)))
+            stolen, total = (now - then for now, then in zip(processor_ticks(), before))
+            run["stolen"][workload.name] = stolen / total
             if workload.persistence == "durable" and not workload.sync_us:
                 run["disk_ms"][workload.name] = probe_disk(bench.folder, DISK_PROBE_SECONDS * args.scale)
         except (AssertionError, OSError, RuntimeError, ServerFailure, subprocess.SubprocessError) as error:
@@ -404,7 +422,8 @@ def compare_peers(bench, workloads):
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]
         (BUILD / "results.json").write_text(json.dumps(run))
         report.write(args.output, run)
-    print("", *report.tables(run), f"The page is {args.output / 'performance.md'}.", sep="\n")
+    print("", *report.tables(run), f"The results are in {args.output}.", sep="\n")
+    write_overview(args.output, run)
     return not run["failures"]
 
 
@@ -423,8 +442,8 @@ def parse_arguments():
     add("--data-scale", type=float, default=1, help="multiply all numbers of keys")
     add("--quick", action="store_true", help="try the benchmark itself, with one short round and few keys")
     add("--dir", help="the folder for the servers' data (default: the temporary folder)")
-    add("--output", type=pathlib.Path, help="the folder for the page and its plots")
-    add("--render", type=pathlib.Path, metavar="RESULTS_JSON", help="only write the page of an earlier run")
+    add("--output", type=pathlib.Path, help="the folder for the pages and their plots")
+    add("--render", type=pathlib.Path, metavar="RESULTS_JSON", help="only write the pages of an earlier run")
     args = parser.parse_args()
     if args.quick:
         args.rounds, args.scale, args.data_scale = 1, args.scale or 0.04, 0.01
@@ -432,7 +451,8 @@ def parse_arguments():
         args.only, args.scale = args.only or "set-64b,get", args.scale or 0.25
         args.rounds = args.rounds or against.ROUNDS
     args.scale = args.scale or 1
-    args.output = args.output or (BUILD if args.only or args.quick or args.kiwi_option else paths.ROOT / "docs")
+    args.published = not (args.only or args.quick or args.kiwi_option)
+    args.output = args.output or (paths.ROOT / "docs" if args.published else BUILD)
     args.prefixes = tuple((args.only or "").split(","))
     for prefix in args.prefixes:
         if not any(workload.name.startswith(prefix) for workload in WORKLOADS):
@@ -450,7 +470,9 @@ def exit_cleanly(received, _frame):
 def main():
     args = parse_arguments()
     if args.render:
-        report.write(args.output, json.loads(args.render.read_text()))
+        run = json.loads(args.render.read_text())
+        report.write(args.output, run)
+        write_overview(args.output, run)
         return 0
     for number in STOP_SIGNALS:
         signal.signal(number, exit_cleanly)

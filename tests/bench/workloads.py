@@ -27,6 +27,10 @@ UNCOVERED_COST = 1.02
 # A tag or a range matches MATCHES documents, and each query returns PAGE of them.
 MATCHES, PAGE = 1000, 10
 DIMENSIONS, RECALL = 768, 0.95
+# docs/performance.md shows these workloads, so a published run gives their rounds at least SHOWN_SECONDS.
+SHOWN = ("three-durable", "three-cache", "zones-durable", "zones-cache", "fill-1gb", "set-64b", "set-4kb", "get",
+         "cache-64b", "cache-full-1gb")
+SHOWN_SECONDS = 5
 
 
 @dataclass(frozen=True)
@@ -93,9 +97,11 @@ class Workload:
     peer: str = ""
     alone: bool = False
 
-    def scaled(self, time, data):
+    def scaled(self, time, data, published):
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
-        phases = tuple(replace(p, seconds=p.seconds * time, keys=max(1, int(p.keys * data)),
+        least_seconds = SHOWN_SECONDS if published and self.name in SHOWN else 0
+        phases = tuple(replace(p, seconds=max(p.seconds * time, min(p.seconds, least_seconds)),
+                               keys=max(1, int(p.keys * data)),
                                requests=p.requests and max(1, int(p.requests * data))) for p in self.phases)
         least = 8 * KB * KB * self.nodes  # A peer counts its backlog of 10 MB.
         options = {key: max(int(value * data), least) if key == "maxmemory" else value
@@ -218,8 +224,8 @@ WORKLOADS = (
     Workload("set-100kb", 2, (Phase("SET 100 KB", SET, 2000, 100 * KB, seconds=8, ratio=1.2),)),
     Workload("get", 2, (
         fill("", 200_000),
-        Phase("GET 1 KB", GET, 200_000, seconds=4),
-        Phase("GET 1 KB, pipeline 16", GET, 200_000, pipeline=16, seconds=4))),
+        Phase("GET 1 KB", GET, 200_000, seconds=5),
+        Phase("GET 1 KB, pipeline 16", GET, 200_000, pipeline=16, seconds=5))),
     Workload("tls", 2, (
         fill("", 200_000, 64),
         Phase("GET 64 B over TLS", GET, 200_000, seconds=4, ratio=1.0),
