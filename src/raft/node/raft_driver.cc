@@ -374,12 +374,8 @@ void RaftDriver::AwaitRead(ReadWaiter* waiter) {
 
 void RaftDriver::Retire() {
   retired_.store(true);
-  {
-    MutexLock lock(mu_);
-    if (core_ == nullptr) return;
-    core_->Retire();
-  }
-  RefuseClients();
+  if (MutexLock lock(mu_); core_ == nullptr) return;
+  Update([](Core& core) { core.Retire(); });
   parts_.proposer->AbandonAppended();
 }
 

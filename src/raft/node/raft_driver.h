@@ -129,6 +129,9 @@ class RaftDriver {
   // Leaves the cluster permanently. Afterwards the node knows no leader. It does not vote,
   // acknowledge, commit, propose or serve linearizable reads, but it still applies committed
   // entries and writes checkpoints. May be called before Open, but not from a method of Peers.
+  //
+  // Requests that wait for a leader keep waiting until RefuseClients or their deadline, so that the
+  // host can first record the reason that they will be given.
   void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
   // Fails all waiting reads and all queued or forwarded proposals. Call when no other node will

@@ -202,7 +202,7 @@ def expect_end(client):
 
 @pytest.mark.slow
 def test_a_removed_node_disconnects_its_clients(start_cluster):
-    """It refuses the requests that wait, disconnects all clients, and tells new ones where the cluster is."""
+    """It tells all clients, including waiting ones, why it stops and where the cluster is, and disconnects them."""
     cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 60000}, metrics=True)
     leader, removed = cluster.leader(), cluster.followers()[0]
     wait_until("it is healthy", lambda: health(removed) == (200, "ok"))
@@ -224,9 +224,7 @@ def test_a_removed_node_disconnects_its_clients(start_cluster):
     ok(removed.command("FAULT.CLEAR"))
     for client in waits:
         reply = client.read()
-        # The node leaves Raft a moment before it refuses clients, which ends their wait for a leader.
-        assert isinstance(reply, RespError), reply
-        assert reply.startswith(("LOADING fenced: ", "LOADING This node knows no leader")), reply
+        assert isinstance(reply, RespError) and reply.startswith("LOADING fenced: "), reply
         expect_end(client)
     expect_end(idle)
 
