@@ -44,6 +44,8 @@ else()
   # g++ 12 reports overlaps and overflows in std::string that do not exist (its bug 105651).
   add_compile_options(-Wno-restrict -Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread
                       -Wno-maybe-uninitialized)
+  # Link-time optimisation repeats that analysis.
+  add_link_options(-Wno-stringop-overread)
   # g++ treats the sources of a unity build as headers, and objects to their anonymous namespaces.
   add_compile_options(-Wno-subobject-linkage)
   # g++ is faster if it collects its garbage only above 512 MB.
