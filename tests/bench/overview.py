@@ -10,7 +10,6 @@ from workloads import CONNECTIONS, SHOWN
 
 OWN_ZONE, ANY_ZONE = "Durable: clients use their zone's node", "Durable: clients use any node"
 MIXED = "9 GETs to 1 SET"
-BUSY = f"Durable: {MIXED}, 48 connections, against no WAIT"
 HOT_KEYS = "SET 1,000 hot keys of that 1 GB, pipeline 16"
 FULL_CACHE = "Cache: SET 1 KB into a full 1 GB, pipeline 16"
 RATE = "Thousand requests a second; more is better"
@@ -52,8 +51,8 @@ lose it at a failover. Kiwi always waits for a quorum.
 
 ![The throughput of one durable node](performance/one-node.svg)
 
-These runs use {connections} connections. Kiwi commits concurrent writes with one sync, so pipelines and more
-connections raise its throughput. The results also cover [TLS, BullMQ, JSON and
+These runs use {connections} connections. Kiwi commits concurrent writes with one sync, so pipelines
+raise its throughput. The results also cover [TLS, BullMQ, JSON and
 search](performance-results.md#other-workloads).
 
 ## Do clients stall under heavy writes?
@@ -109,6 +108,7 @@ def write(folder, run):
     """Replaces performance.md and the plots in performance/ under `folder`. `run` must have all shown_titles()."""
     rows, (kiwi, peer, *_) = run["rows"], run["sides"]
     names = kiwi["name"], peer["name"]
+    busy = three("Durable", MIXED, 48)
 
     def both(title, key):
         return [summary(rows[title][name], key) for name in names]
@@ -150,4 +150,4 @@ def write(folder, run):
         small_longest=both("SET 64 B", "max_ms"),
         get_p99=both(OWN_ZONE, "get_p99_ms"), set_mean=both(OWN_ZONE, "other_mean_ms"),
         cache_set_mean=both("Cache: clients use their zone's node", "other_mean_ms"), longest=both(HOT_KEYS, "max_ms"),
-        processor=both(BUSY, "processor_us"), busy_p99=both(BUSY, "p99_ms"), full_p99=both(FULL_CACHE, "p99_ms")))
+        processor=both(busy, "processor_us"), busy_p99=both(busy, "p99_ms"), full_p99=both(FULL_CACHE, "p99_ms")))
