@@ -155,14 +155,15 @@ int64_t ProcessorNs(clockid_t clock) {
 // Returns true if a record that has grown the process by `grown_bytes` is about to bring it to the
 // kernel's OOM killer. A record is not to blame on a machine that was nearly full anyway, so it
 // must have used at least half of the room that it found.
-bool NearMemoryLimit(uint64_t resident_bytes, uint64_t grown_bytes) {
+bool NearMemoryLimit(uint64_t grown_bytes) {
   constexpr uint64_t kMarginBytes = 64 << 20;
-  const uint64_t machine =
-      resident_bytes + memory::AvailableBytes().value_or(memory::PhysicalBytes());
+  // The kernel drops the pages of the program's files before it kills.
+  const uint64_t used_bytes = memory::PrivateBytes();
+  const uint64_t machine = used_bytes + memory::AvailableBytes().value_or(memory::PhysicalBytes());
   const uint64_t limit = std::min(machine, memory::CgroupLimitBytes().value_or(machine));
   // The kernel also charges page tables and sockets, so the margin grows with the limit.
   const uint64_t margin = std::max(limit / 32, std::min(kMarginBytes, limit / 8));
-  return resident_bytes + std::min(margin, grown_bytes) > limit;
+  return used_bytes + std::min(margin, grown_bytes) > limit;
 }
 
 // Measures the processor time of a record. It also counts the samples in which the record used
@@ -502,7 +503,7 @@ bool ApplyWatch::OverrunsMemory(const Sample& sample, const Probe& probe, uint64
     MutexLock lock(file_mu_);
     if (sample.position < rule_.bound) return false;
   }
-  if (NearMemoryLimit(resident_bytes, grown_bytes)) return true;
+  if (NearMemoryLimit(grown_bytes)) return true;
   // The process cannot see every limit. The allowances apply only to a retry after a restart,
   // because then no client waits for a reply or a message, whose sizes they do not cover.
   if (sample.position != last_run_.mark.position || retry_resident_bytes_ == 0) return false;
