@@ -303,11 +303,18 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   const Footprint before = measure();
   const int64_t left = budget().growth_left();
   Run(command, args, reply);
-  budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
-  if (!options_.admission.headroom || !command.Is(kDenyOom) || before.chunk_step() == 0) return;
+  const Footprint after = measure();
+  const int64_t charged = left - budget().growth_left();
+  budget().Spend({.growth = after.UnpaidSince(before, args, charged)});
+
+  const std::optional<Headroom>& headroom = options_.admission.headroom;
+  const int64_t fragmentation = after.FragmentationSince(before, charged);
+  if (!headroom || !command.Is(kDenyOom) || fragmentation == 0) return;
+  // Each key pays once. Its later writes must fill the gained space before it moves again.
   const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
-  if (stepped_keys_.insert(Hash64(key, static_cast<uint64_t>(target_db))).second)
-    budget().Spend({.growth = before.chunk_step()});
+  if (!moved_keys_.insert(Hash64(key, static_cast<uint64_t>(target_db))).second) return;
+  const int64_t limit = ctx_.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
+  budget().Spend({.growth = headroom->PriceOfFragmentation(fragmentation, limit)});
 }
 
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {

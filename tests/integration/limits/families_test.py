@@ -282,6 +282,17 @@ def test_a_pipeline_of_scripts_that_create_many_small_streams():
         assert replies[0] is None and replies[-1].startswith(("BUSY", "OOM", "ERR Script exceeded"))
 
 
+def write_to_each(node, mode, command, keys, value):
+    calls = [call(command, key, value) for key in keys]
+    if mode == "in a script":
+        script = "for i = 3, #ARGV do redis.call(ARGV[1], ARGV[i], ARGV[2]) end"
+        calls = [call("EVAL", script, 0, command, value, *keys)]
+    elif mode == "in MULTI":
+        calls = [call("MULTI"), *calls, call("EXEC")]
+    count = CLIENTS if mode == MODES[-1] else 1
+    send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
+
+
 @pytest.mark.suite("limits")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
@@ -291,14 +302,7 @@ def test_short_writes_expand_many_values(command, mode, chance):
     with contained_node() as node, node.client() as client:
         client.pipeline([("SADD", "set", *range(512))] + [("COPY", "set", key) for key in sets])
         strings = fill(node, client, 4, chance)
-        keys = sets if command == "SADD" else strings
-        calls = [call(command, key, "x") for key in keys]
-        if mode == "in a script":
-            calls = [call("EVAL", "for i = 2, #ARGV do redis.call(ARGV[1], ARGV[i], 'x') end", 0, command, *keys)]
-        elif mode == "in MULTI":
-            calls = [call("MULTI"), *calls, call("EXEC")]
-        count = CLIENTS if mode == MODES[-1] else 1
-        send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
+        write_to_each(node, mode, command, sets if command == "SADD" else strings, "x")
         assert client.command("DEL", "set") == 1
 
 
@@ -326,3 +330,18 @@ def test_a_script_moves_many_chunks_to_the_next_size_class(chance):
         insist(node, [call("EVAL", push, 0, i, i + 499, *["x" * 49] * 40) for i in range(0, 60_000, 500)])
         fill(node, client, 4, chance)
         assert "exceeded the limit" in client.command("EVAL", push, 0, 0, 60_000, "x" * 60)
+
+
+@pytest.mark.suite("limits")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
+@pytest.mark.parametrize("command, content", [("RPUSH", ["x" * 49] * 40), ("APPEND", ["x" * 2000]),
+                                              ("SADD", [f"{i:049}" for i in range(40)])], ids=["list", "string", "set"])
+def test_values_that_move_leave_holes(command, content, mode, chance):
+    """Only every second value outgrows its size class, so the pages of the old class stay in use."""
+    create = "for i = ARGV[2], ARGV[2] + 499 do redis.call(ARGV[1], 'k' .. i, unpack(ARGV, 3)) end"
+    with contained_node() as node, node.client() as client:
+        insist(node, [call("EVAL", create, 0, command, i, *content) for i in range(0, 40_000, 500)])
+        fill(node, client, 8, chance)
+        write_to_each(node, mode, command, [f"k{i}" for i in range(0, 40_000, 2)], "y" * 60)
+        assert client.command("DEL", "k0") == 1
