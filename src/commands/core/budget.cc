@@ -193,6 +193,12 @@ void Budget::LimitGrowth(uint64_t bytes) {
   overdraft_bytes_max_ = std::min(overdraft_bytes_max_, limit - growth_left_);
 }
 
+bool Budget::NoteFragmentedKey(uint64_t hash) {
+  if (fragmented_keys_ == nullptr)
+    fragmented_keys_ = std::make_shared<std::unordered_set<uint64_t>>();
+  return !fragmented_keys_->insert(hash).second;
+}
+
 bool Budget::HasRoomFor(const Cost& cost) const {
   return std::max(cost.growth, cost.result_bytes) - std::max<int64_t>(growth_left_, 0) <=
          overdraft_bytes_max_;

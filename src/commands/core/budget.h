@@ -20,6 +20,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <unordered_set>
 #include <utility>
 
 #include "base/thresholds.h"
@@ -84,6 +85,8 @@ class Budget {
     program_ = std::move(text);
     return repeated;
   }
+  // Notes the hash of a key that pays for fragmentation. Returns true if it has paid before.
+  bool NoteFragmentedKey(uint64_t hash);
 
  private:
   int64_t work_left_;
@@ -91,6 +94,8 @@ class Budget {
   int64_t overdraft_bytes_max_ = INT64_MAX;
   bool reduced_ = false;
   std::shared_ptr<const std::string> program_;
+  // Null until needed, and shared, because estimates copy the budget.
+  std::shared_ptr<std::unordered_set<uint64_t>> fragmented_keys_;
 };
 
 // --- for handlers ---

@@ -102,9 +102,8 @@ int64_t Footprint::FragmentationSince(const Footprint& before, int64_t charged) 
 uint64_t Footprint::ExpansionMax(const keyspace::Object* object) {
   if (object == nullptr) return 0;  // GrowthOfArgs covers a new value.
   const size_t step = std::min<size_t>(object->memory_bytes() / 4, kBlockStepBytesMax);
-  if (!IsOneBlock(*object)) return std::max<size_t>(step, kChunkFootprint);
   const size_t moved = HoleOf(object->memory_bytes()) + step;
-  if (RowOf(object->type()).cursor == nullptr) return moved;
+  if (!IsOneBlock(*object) || RowOf(object->type()).cursor == nullptr) return moved;
   return moved + StructureFootprint(*object, WalkElements(*object).size);
 }
 

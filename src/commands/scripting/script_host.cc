@@ -312,7 +312,7 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   if (!headroom || !command.Is(kDenyOom) || fragmentation == 0) return;
   // Each key pays once. Its later writes must fill the gained space before it moves again.
   const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
-  if (!moved_keys_.insert(Hash64(key, static_cast<uint64_t>(target_db))).second) return;
+  if (budget().NoteFragmentedKey(Hash64(key, static_cast<uint64_t>(target_db)))) return;
   const int64_t limit = ctx_.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
   budget().Spend({.growth = headroom->PriceOfFragmentation(fragmentation, limit)});
 }

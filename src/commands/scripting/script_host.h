@@ -7,7 +7,6 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <unordered_set>
 #include <utility>
 #include <vector>
 
@@ -145,8 +144,7 @@ class ScriptHost final : public lua::Host {
   bool has_written_ = false;
   bool uses_reply_ = true;  // The script reads the reply of the running command.
   std::vector<std::string_view> renamed_args_;
-  std::vector<int> key_positions_;           // Scratch space for RunMeasured.
-  std::unordered_set<uint64_t> moved_keys_;  // Hashes of keys that have paid for fragmentation.
+  std::vector<int> key_positions_;  // Scratch space for RunMeasured.
   ScriptRun inner_;  // Passed to handlers, so that they know that a script is the caller.
   ReceiverCounts receivers_;
   int slot_ = kNoSlot;  // In cluster mode, the slot of the keys used so far.
