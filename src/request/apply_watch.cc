@@ -154,16 +154,16 @@ int64_t ProcessorNs(clockid_t clock) {
 
 // Returns true if a record that has grown the process by `grown_bytes` is about to bring it to the
 // kernel's OOM killer. A record is not to blame on a machine that was nearly full anyway, so it
-// must have used at least half of the room that it found.
-bool NearMemoryLimit(uint64_t grown_bytes) {
+// must have used at least half of the room that it found. The pages of the program's files do not
+// count, because the kernel drops them before it kills.
+bool NearMemoryLimit(uint64_t private_bytes, uint64_t grown_bytes) {
   constexpr uint64_t kMarginBytes = 64 << 20;
-  // The kernel drops the pages of the program's files before it kills.
-  const uint64_t used_bytes = memory::PrivateBytes();
-  const uint64_t machine = used_bytes + memory::AvailableBytes().value_or(memory::PhysicalBytes());
+  const uint64_t machine =
+      private_bytes + memory::AvailableBytes().value_or(memory::PhysicalBytes());
   const uint64_t limit = std::min(machine, memory::CgroupLimitBytes().value_or(machine));
   // The kernel also charges page tables and sockets, so the margin grows with the limit.
   const uint64_t margin = std::max(limit / 32, std::min(kMarginBytes, limit / 8));
-  return used_bytes + std::min(margin, grown_bytes) > limit;
+  return private_bytes + std::min(margin, grown_bytes) > limit;
 }
 
 // Measures the processor time of a record. It also counts the samples in which the record used
@@ -319,7 +319,7 @@ void ApplyWatch::MarkInAdvance(const Sample& sample) {
 
 void ApplyWatch::Trace(const char* name) {
   const raft::RecordPosition position{.index = index_, .record = record_};
-  if (position == last_run_.mark.position) retry_resident_bytes_ = memory::ResidentBytes();
+  if (position == last_run_.mark.position) retry_private_bytes_ = memory::PrivateBytes();
   MutexLock lock(file_mu_);
   Write(rule_.End(position, term_, raft::Ending::kTracedKill), name);
 }
@@ -460,7 +460,7 @@ void ApplyWatch::Run() {
 void ApplyWatch::Follow(const Sample& sample) {
   const std::string command(NameRecord(sample.position, sample.name).view());
   const int64_t since_ns = SystemClock().MonotonicNs();
-  const uint64_t first_bytes = memory::ResidentBytes();
+  const uint64_t first_bytes = memory::PrivateBytes();
   HangMeter meter(thread_clock_, Patience(sample));
   Probe probe;
   std::optional<bool> marked_as_kill;  // A shutdown turns the mark into that of a stop.
@@ -469,7 +469,7 @@ void ApplyWatch::Follow(const Sample& sample) {
     probe = probe_();
     probe.data_bytes = std::max(probe.data_bytes, data_bytes);  // The record may delete its input.
     const int64_t ms = (SystemClock().MonotonicNs() - since_ns) / 1'000'000 + kLookMs;
-    const uint64_t bytes = memory::ResidentBytes();
+    const uint64_t bytes = memory::PrivateBytes();
     const bool grown = bytes > first_bytes + kGrownBytes;
     if (meter.Hangs(probe) && restarts_) {
       Signal(sample, Verdict::kHung);
@@ -496,22 +496,22 @@ int64_t ApplyWatch::Patience(const Sample& sample) const {
   return int64_t{1} << std::min(std::max(failures, 1u) - 1, kDoublingsMax);
 }
 
-bool ApplyWatch::OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t resident_bytes,
+bool ApplyWatch::OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t private_bytes,
                                 uint64_t grown_bytes) const {
   {
     // Without proof the record cannot be skipped anyway, so it gets every chance to fit.
     MutexLock lock(file_mu_);
     if (sample.position < rule_.bound) return false;
   }
-  if (NearMemoryLimit(grown_bytes)) return true;
+  if (NearMemoryLimit(private_bytes, grown_bytes)) return true;
   // The process cannot see every limit. The allowances apply only to a retry after a restart,
   // because then no client waits for a reply or a message, whose sizes they do not cover.
-  if (sample.position != last_run_.mark.position || retry_resident_bytes_ == 0) return false;
+  if (sample.position != last_run_.mark.position || retry_private_bytes_ == 0) return false;
   const double allowed =
       kRecordBytesMin + kBytesPerGrowthByte * static_cast<double>(probe.growth_bytes) +
       static_cast<double>(kBytesPerDataByte * probe.data_bytes + retry_entry_bytes_);
   const double taken =
-      static_cast<double>(resident_bytes) - static_cast<double>(retry_resident_bytes_);
+      static_cast<double>(private_bytes) - static_cast<double>(retry_private_bytes_);
   return taken > allowed * static_cast<double>(Patience(sample));
 }
 

@@ -137,9 +137,9 @@ class ApplyWatch {
   void Follow(const Sample& sample) KIWI_EXCLUDES(mu_, file_mu_);
   // Returns how many times the usual limits the record may use.
   int64_t Patience(const Sample& sample) const;
-  // Returns true if the record, which has grown the process by `grown_bytes` to `resident_bytes`,
+  // Returns true if the record, which has grown the process by `grown_bytes` to `private_bytes`,
   // must be ended.
-  bool OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t resident_bytes,
+  bool OverrunsMemory(const Sample& sample, const Probe& probe, uint64_t private_bytes,
                       uint64_t grown_bytes) const KIWI_EXCLUDES(file_mu_);
   // Makes the applying thread act on the verdict, if it is still in the record.
   void Signal(const Sample& sample, Verdict verdict);
@@ -170,7 +170,7 @@ class ApplyWatch {
   // For the record in which the last run ended: the memory that its entry may need regardless of
   // the data, and the size of the process when the record began.
   std::atomic<uint64_t> retry_entry_bytes_{0};
-  std::atomic<uint64_t> retry_resident_bytes_{0};
+  std::atomic<uint64_t> retry_private_bytes_{0};
   std::atomic<raft::LogIndex> index_{0};
   std::atomic<raft::Term> term_{0};
   std::atomic<uint64_t> record_{0};
