@@ -259,6 +259,9 @@ ServerOptions MakeServerOptions(const Config& config) {
   engine.node.core.id = options.audit.node_id = engine.self.id;
   engine.node.feature_level = engine.self.feature_level;
   raft::SetTicks(config.Read(raft::TimeoutRows), &engine.node.core);
+  // A replay reads this far ahead, beside data that may have filled the container.
+  engine.node.core.max_committed_bytes =
+      std::min(engine.node.core.max_committed_bytes, memory::LimitBytes() / 128);
   return options;
 }
 
