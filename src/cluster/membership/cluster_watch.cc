@@ -17,6 +17,9 @@ using connection::ClientRecord;
 // Returns false for Redis replicas and for administrative tools such as kiwi-ctl, which work with a
 // node in any role. A disconnection would cost them a resync, or abort a backup.
 bool DependsOnRole(const ClientRecord& client) {
+  // A RESP2 subscriber can only listen, which works on any node. It may also be using this node as
+  // its Sentinel, and node-redis forgets a Sentinel that hangs up.
+  if (client.subscribed() && client.resp_version.load(std::memory_order_relaxed) == 2) return false;
   const int command = client.last_command.load(std::memory_order_relaxed);
   return !client.Has(ClientRecord::kReplica) &&
          (command < 0 ||

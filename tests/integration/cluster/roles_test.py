@@ -107,9 +107,10 @@ def test_real_roles_come_with_sentinel_ports_and_end_connections():
     assert "RAFT.TRANSFER_LEADER" in new.command("REPLICAOF", "NO", "ONE")
 
     silent, busy, subscriber, blocked, replica = old.client(), new.client(), new.client(), old.client(), new.client()
-    admin, unaffected = old.client(), bystander.client()
+    admin, listener, unaffected = old.client(), new.client(), bystander.client()
     assert silent.command("PING") == busy.command("PING") == "PONG" and roles(unaffected) == REPLICA
-    subscriber.command("SUBSCRIBE", "news")
+    listener.command("SUBSCRIBE", "news")
+    subscriber.pipeline([("HELLO", 3), ("SUBSCRIBE", "news")])  # It may send any command.
     blocked.send(encode("BLPOP", "jobs", 0))
     replica.send(b"SYNC\r\n")
     wait_until("the replica is known", lambda: new.command("CLIENT", "LIST", "TYPE", "replica"))
@@ -125,6 +126,8 @@ def test_real_roles_come_with_sentinel_ports_and_end_connections():
         with pytest.raises(ConnectionError):
             client.read()
     assert not is_closed(admin) and not is_closed(unaffected) and new.command("CLIENT", "LIST", "TYPE", "replica")
+    ok(old.command("PUBLISH", "news", "later"))
+    assert listener.read() == [b"message", b"news", b"later"]
     assert [info(node)["role"] for node in (old, new)] == ["slave", "master"]
 
 
