@@ -35,6 +35,8 @@ DIFFERENCES = [
                f"{IN_SCRIPT}|^(migrate|failover)/multi/", "error", "differs between nodes|inside a transaction"),
     Difference("A transaction holds locks, so it can neither wait for a change of users nor for the config file.",
                r"^(acl\|deluser|config\|rewrite)/multi/", "error", "inside a transaction.* <> "),
+    Difference("Valkey 9.1 also refuses CLIENT REPLY in a transaction, where it would corrupt the reply of EXEC.",
+               r"^client\|reply/multi/", "error", "inside a transaction.* <> "),
     Difference("Scripts are replicated, so loading and flushing them are writes.",
                r"^script\|(load|flush)/", "error waited", "^.(READONLY|NOREPLICAS|EXECABORT)|^True"),
     Difference("SORT and GEORADIUS without STORE are reads, and so is PFCOUNT, which does not store its result.",
@@ -45,6 +47,8 @@ DIFFERENCES = [
                "reply", r"\[[01], [012]\].* <> .*\[0, 0\]"),
     Difference("These commands check an index before they log their change, which a transaction or script cannot do.",
                r"^ft\.(alias\w+|alter)/", "error", "^.ERR this command is not allowed in a transaction or script"),
+    Difference("A transaction or script cannot check the keys of an index in advance, so its user needs all keys.",
+               r"^ft\.(create|dropindex)/.*/acl/", "error", "^.NOPERM Changing an index in a transaction"),
     Difference("Admission refuses a string that is far above maxmemory before the command checks its length.",
                "^setrange/.*/evicting/", "error", "^.OOM.* <> .ERR string exceeds"),
     # Events and tracking
