@@ -256,6 +256,7 @@ def test_a_watch_outlasts_any_number_of_other_changes(node, client):
         ok(client.command("WATCH", "k"))
         ok(node.command("INCR", changed))
         ok(node.command("EVAL", flood, 0))
+        ok(node.command("INCR", "other"))  # The flood's reply may leave before its entry counts as applied.
         assert client.pipeline(in_multi(("INCR", "done")))[-1] == reply
 
 
