@@ -206,6 +206,14 @@ class Server:
             raise ServerFailure(f"{self} exited with {self.process.returncode}:\n{self.log_tail()}")
         return True
 
+    def open_for(self, user, password):
+        """Starts the server, waits until this user may log in, and returns that connection."""
+        self.start(wait=False)
+        wait_until(f"{user} may log in", lambda: self.check_alive() and self.ask("AUTH", user, password) == "OK")
+        client = self.client()
+        ok(client.command("AUTH", user, password))
+        return client
+
     def stop(self):
         """Sends SIGTERM and waits for exit code 0."""
         self.resume()
@@ -370,14 +378,6 @@ class ConfiguredServer(Server):
     def command_line(self):
         binary, *options = super().command_line()
         return [binary, str(self.file), *options]
-
-    def open_for(self, user, password):
-        """Starts the server, waits until this user may log in, and returns that connection."""
-        self.start(wait=False)
-        wait_until(f"{user} may log in", lambda: self.check_alive() and self.ask("AUTH", user, password) == "OK")
-        client = self.client()
-        ok(client.command("AUTH", user, password))
-        return client
 
 
 class Reference(Server):

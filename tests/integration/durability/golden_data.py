@@ -10,6 +10,7 @@ import struct
 from testing.command_generator import Generator
 from testing.resp import ok
 
+ACCOUNT = "runtime.memory-account-max"
 FAR_FUTURE_MS = 4102444800000  # 2100-01-01: an expiry that no test run will see pass
 QUERIES = (("hashes", "@tags:{All} @cost:[2 4]"), ("hashes", "ismissing(@cost) | @tags:{all}"),
            ("hashes", "@text:haus @place:[1 50 100 km]"), ("documents", "@tags:{t4} @n:[0 9]"),
@@ -22,6 +23,16 @@ FOLD = """redis.call('SELECT', 5)
           if type(reply) == 'table' and reply.err then reply = string.match(reply.err, '%S*') end
           redis.call('SELECT', 0)
           redis.call('SET', 'replies', redis.sha1hex(cmsgpack.pack(redis.call('GET', 'replies'), reply)))"""
+# A replay has no subscribers, so it must take these counts from the checkpoint and the log.
+COUNT_RECEIVERS = ("EVAL", """for _, channel in ipairs({'early:1', 'early:20', 'late:1', 'late:20', 'none'}) do
+                                redis.call('RPUSH', 'receivers', redis.call('PUBLISH', channel, ''))
+                              end""", 0)
+
+
+def subscriptions(prefix):
+    """Yields so many that the next script has them stored, instead of logging them with its call."""
+    yield from (("SUBSCRIBE", f"{prefix}:{i}") for i in range(2000))
+    yield ("PSUBSCRIBE", f"{prefix}:2*")
 
 
 def before_checkpoint():
@@ -152,6 +163,18 @@ def random_commands():
     yield ("EVAL", FOLD, 0, "FLUSHDB")  # Their keys would expire.
 
 
+def overdrafts():
+    """Yields scripts that write until their growth budget stops them, so that a replay shows any change of a price."""
+    each = "for i = 1, 400 do redis.call(ARGV[1], 'priced:' .. ARGV[1] .. i, unpack(ARGV, 2)) end"
+    for first, second in [(("APPEND", "x" * 2000), ("APPEND", "y" * 60)), (("SADD", *range(512)), ("SADD", "x")),
+                          (("XADD", "*", "a", "b"),) * 2]:
+        yield ("CONFIG", "SET", "storage.apply-growth-limit", "64mb", ACCOUNT, 0)
+        yield ("EVAL", each, 0, *first)
+        yield ("CONFIG", "SET", "storage.apply-growth-limit", "64kb", ACCOUNT, "2mb")
+        yield from (("MULTI",), ("EVAL", each, 0, *second), ("EXEC",))  # The error does not fail EXEC.
+    yield ("CONFIG", "SET", "storage.apply-growth-limit", 0, ACCOUNT, 0)
+
+
 def first_commands():
     return (*before_checkpoint(), *documents_before_checkpoint(), *shared_state())
 
@@ -202,4 +225,6 @@ def observe(client):
         seen["lost events"] = [rule[rule.index(b"lost") + 1] for rule in rules]
         for name in ("maxmemory-evict-databases", "maxmemory-protected-percent"):
             seen[f"CONFIG GET {name}"] = client.command("CONFIG", "GET", name)[1].decode()
+    if counts := client.command("LRANGE", "receivers", 0, -1):
+        seen["receivers"] = b" ".join(counts).decode()
     return seen

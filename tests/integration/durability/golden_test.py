@@ -2,12 +2,14 @@
 
 Of version 0.10, only the backup restores. Its data directories and archives are refused, and stay as they are.
 """
+import contextlib
 import json
 import shutil
 
 import pytest
 
 import golden_data
+import golden_make
 from testing import paths
 from testing.ctl import ctl, refusal, succeeded
 from testing.keys import KEY_FILE
@@ -63,6 +65,18 @@ def test_a_golden_data_directory_opens(folder, start_node, tmp_path):
 def test_a_golden_log_replays_with_everything_cold(release, start_node, tmp_path):
     folder = release / "segments-killed"
     assert_data(start_node(UNFETCHED, folder=shutil.copytree(folder / "data", tmp_path / "data")), folder)
+
+
+@pytest.mark.parametrize("in_file, in_force", [("old", "manual"), ("new", "new")])
+@pytest.mark.parametrize("folder", [pytest.param(None, id="current"),
+                                    *sorted(UNPUBLISHED.parent.glob("*/password-file"))], ids=name_of)
+def test_a_data_directory_remembers_its_password_file(folder, in_file, in_force, tmp_path):
+    if folder is None:
+        golden_make.override_password_file(folder := tmp_path / "current")
+    (tmp_path / "password").write_text(in_file)
+    node = Server({"requirepass-file": tmp_path / "password"}, folder=shutil.copytree(folder, tmp_path / "data"))
+    with contextlib.closing(node), node.open_for("default", in_force) as client:
+        assert client.command("DBSIZE") == 0
 
 
 @pytest.mark.parametrize("release", FROZEN, ids=name_of)
