@@ -55,8 +55,8 @@ KeyWatch::KeyWatch(const Db& db, std::string_view key) : existed_(db.FindNoTouch
 
 std::string RecentChanges::Encode() const {
   std::string out;
-  PutVarint(&out, forgotten_);
-  uint64_t previous = forgotten_;
+  uint64_t previous = forgotten_.get();
+  PutVarint(&out, previous);
   for (size_t i = 0; i < changes_.size(); ++i) {
     PutVarint(&out, At(i).log_index - std::exchange(previous, At(i).log_index));
     PutFixed(&out, At(i).fingerprint);
@@ -66,12 +66,18 @@ std::string RecentChanges::Encode() const {
 
 bool RecentChanges::Decode(std::string_view in) {
   *this = {};
-  if (!GetVarint(&in, &forgotten_)) return false;
-  for (uint64_t log_index = forgotten_, step = 0, fingerprint = 0; !in.empty();) {
+  uint64_t log_index = 0;
+  if (!GetVarint(&in, &log_index)) return false;
+  forgotten_.Set(log_index);
+  for (uint64_t step = 0, fingerprint = 0; !in.empty();) {
     if (!GetVarint(&in, &step) || !GetFixed(&in, &fingerprint)) return false;
     Add(fingerprint, log_index += step);
   }
   return true;
+}
+
+bool HasForgottenChanges(Keyspace& keyspace, uint64_t since) {
+  return !keyspace.impl().recent_changes.Covers(since);
 }
 
 void FindChanged(Keyspace& keyspace, uint64_t since, std::span<CheckedKey> keys) {

@@ -102,15 +102,17 @@ class RecentChanges {
 
   void Add(uint64_t fingerprint, uint64_t log_index) {
     if (changes_.size() < kCapacity) return changes_.push_back({fingerprint, log_index});
-    forgotten_ = changes_[oldest_].log_index;
+    forgotten_.Set(changes_[oldest_].log_index);
     changes_[oldest_] = {fingerprint, log_index};
     oldest_ = (oldest_ + 1) % kCapacity;
   }
-  bool empty() const { return changes_.empty() && forgotten_ == 0; }
+  bool empty() const { return changes_.empty() && Covers(0); }
+  // Returns true if no change after the entry `since` is forgotten. Any thread may call this.
+  bool Covers(uint64_t since) const { return forgotten_.get() <= since; }
   // Visits the changes after the entry `since`. Returns false instead if it has forgotten some.
   template <typename Visit>
   bool ForEachSince(uint64_t since, const Visit& visit) const {
-    if (forgotten_ > since) return false;
+    if (!Covers(since)) return false;
     for (size_t i = changes_.size(); i > 0 && At(i - 1).log_index > since; --i)
       visit(At(i - 1).fingerprint);
     return true;
@@ -125,15 +127,34 @@ class RecentChanges {
     uint64_t fingerprint;
     uint64_t log_index;
   };
+  // An atomic that can be copied, as checkpoints do with the ring.
+  class SharedIndex {
+   public:
+    SharedIndex() = default;
+    SharedIndex(const SharedIndex& other) noexcept : index_(other.get()) {}
+    SharedIndex& operator=(const SharedIndex& other) noexcept {
+      Set(other.get());
+      return *this;
+    }
+    uint64_t get() const { return index_.load(std::memory_order_relaxed); }
+    void Set(uint64_t index) { index_.store(index, std::memory_order_relaxed); }
+
+   private:
+    std::atomic<uint64_t> index_{0};
+  };
   const Change& At(size_t age) const { return changes_[(oldest_ + age) % kCapacity]; }
 
   std::vector<Change> changes_;
   size_t oldest_ = 0;
-  uint64_t forgotten_ = 0;  // The log index of the last change that was overwritten.
+  SharedIndex forgotten_;  // The log index of the last change that was overwritten.
 };
 
 // Returns true if any log entry has ever written a key. No entry may be applied meanwhile.
 bool AnyKeyWasWritten(Keyspace& keyspace);
+
+// Returns true if FindChanged would already report every key for `since`, because too many changes
+// have followed that entry. Thread-safe.
+bool HasForgottenChanges(Keyspace& keyspace, uint64_t since);
 
 struct CheckedKey {
   int db = 0;

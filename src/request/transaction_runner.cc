@@ -12,6 +12,7 @@
 #include "commands/core/runaways.h"
 #include "commands/scripting/headroom.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/watch.h"
 #include "raft/node/replay_cost.h"
 #include "request/admission.h"
 #include "request/apply_watch.h"
@@ -169,6 +170,12 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
   queue.ResolveDatabases(request.db, keyspace_->databases());
   if (!queue.has_write() && !attaches) return RunReadOnly(batch, request);
 
+  // The record names the last entry that is wholly applied. If the entry in progress has overrun
+  // the ring of changes, the record would abort for writes whose replies may have left long ago.
+  if (!session.multi.watches.empty() && !batch.pass.reads_refused &&
+      keyspace::HasForgottenChanges(*keyspace_, node_->applied_index())) {
+    return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+  }
   if (std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory)) {
     if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
   } else if (const std::optional<Step> step = memory_->ReserveRoom(batch, request)) {

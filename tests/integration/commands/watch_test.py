@@ -15,6 +15,7 @@ from testing.contexts import SCRIPT, in_multi
 from testing.resp import RespError, encode, info, ok
 from testing.server import NO_DISK
 from testing.suites import by_depth
+from testing.wait import wait_until
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
@@ -250,14 +251,25 @@ def test_other_keys_of_the_slot_abort_no_transaction(start_cluster, transactions
             assert [other.read() for _ in writes] == [n + 1] * len(writes)
 
 
+FLOOD = "for i = 1, 70000 do redis.call('INCR', 'other') end"
+
+
 def test_a_watch_outlasts_any_number_of_other_changes(node, client):
-    flood = "for i = 1, 70000 do redis.call('INCR', 'other') end"
     for changed, reply in (("other", [1]), ("k", None)):
         ok(client.command("WATCH", "k"))
         ok(node.command("INCR", changed))
-        ok(node.command("EVAL", flood, 0))
-        ok(node.command("INCR", "other"))  # The flood's reply may leave before its entry counts as applied.
+        ok(node.command("EVAL", FLOOD, 0))
         assert client.pipeline(in_multi(("INCR", "done")))[-1] == reply
+
+
+def test_exec_waits_for_an_entry_with_too_many_changes(start_node):
+    node = start_node()
+    client, other = node.client(), node.client()
+    ok(client.command("WATCH", "k"))
+    other.send(encode("EVAL", FLOOD + " for i = 1, 3e7 do end", 0))
+    wait_until("the changes are made", lambda: int(info(client, "persistence")["rdb_changes_since_last_save"]) >= 70000)
+    assert client.pipeline(in_multi(("INCR", "done")))[-1] == [1]
+    ok(other.read())
 
 
 def test_a_trim_that_removes_nothing_is_no_change(node, client):
