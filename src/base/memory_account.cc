@@ -8,8 +8,6 @@
 namespace kiwi::memory {
 namespace {
 
-// Writes stop at 90 % (request/memory/pressure.h), so a full node can still be read.
-constexpr uint64_t kUsablePercent = 93;
 constexpr uint64_t kMarginBytesMax = 512 << 20;
 // Larger shares leave an eighth of the capacity, so that an export does not cost a pop its reply.
 constexpr uint64_t kModerateBytes = 2 << 20;

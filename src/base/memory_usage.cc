@@ -56,17 +56,23 @@ AllocatorStats ReadAllocator() {
   return stats;
 }
 
-bool IsInSparseSlab(const void* block) {
+double FreeShareOfSlab(const void* block) {
   struct {
     size_t free_regions;
     size_t regions;
     size_t bytes;
   } slab{};
   size_t length = sizeof(slab);
-  return mallctl != nullptr &&
-         mallctl("experimental.utilization.batch_query", &slab, &length, static_cast<void*>(&block),
-                 sizeof(block)) == 0 &&
-         slab.free_regions * 4 > slab.regions;
+  const bool known =
+      mallctl != nullptr && mallctl("experimental.utilization.batch_query", &slab, &length,
+                                    static_cast<void*>(&block), sizeof(block)) == 0;
+  return known ? static_cast<double>(slab.free_regions) / static_cast<double>(slab.regions) : 0;
+}
+
+uint64_t BytesAllocatedByThread() {
+  thread_local const uint64_t* const counter =
+      mallctl != nullptr ? Read<uint64_t*>("thread.allocatedp") : nullptr;
+  return counter != nullptr ? *counter : 0;
 }
 
 void UseThreadCache(bool on) {

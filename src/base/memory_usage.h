@@ -12,13 +12,19 @@ struct AllocatorStats {
   uint64_t allocated = 0;  // Bytes that the program uses.
   uint64_t active = 0;     // Bytes in pages with at least one allocation.
   uint64_t resident = 0;   // Bytes of physical memory that the allocator holds.
+
+  // Returns the free bytes in the active pages, which only defragmentation can release.
+  uint64_t wasted() const { return active > allocated ? active - allocated : 0; }
 };
 
 AllocatorStats ReadAllocator();
 // Returns the allocator's human-readable report, or an empty string if it has none.
 std::string ReadAllocatorReport();
-// Returns true if the heap block's jemalloc slab is less than three quarters full.
-bool IsInSparseSlab(const void* block);
+// Returns the fraction of the heap block's slab that is free, or 0 without jemalloc.
+double FreeShareOfSlab(const void* block);
+// Returns the sum of all that the calling thread has ever allocated, or 0 without jemalloc. Takes a
+// few nanoseconds.
+uint64_t BytesAllocatedByThread();
 // Turns the allocator's cache for the calling thread on or off.
 void UseThreadCache(bool on);
 // Restarts the allocator's background threads, which do not survive a fork.
@@ -40,6 +46,10 @@ std::optional<uint64_t> AvailableBytes();
 std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
 // Returns the most memory that this process can get: its cgroup's limit, or the machine's RAM.
 uint64_t LimitBytes();
+
+// The share of the limit that requests may fill. Writes stop at 90 % (request/memory/pressure.h),
+// so a full node can still be read.
+inline constexpr uint64_t kUsablePercent = 93;
 
 struct Usage {
   uint64_t limit_bytes = 0;

@@ -1,7 +1,11 @@
 #include "keyspace/defrag_cursor.h"
 
+#include <algorithm>
 #include <utility>
 
+#include "base/clock.h"
+#include "base/log.h"
+#include "base/process.h"
 #include "keyspace/body.h"
 #include "keyspace/impl.h"
 #include "keyspace/tier/stub.h"
@@ -52,13 +56,18 @@ bool DefragCursor::WalkLeaf(DbStripe& keys, Leaf& leaf, Mover& mover) {
   return true;
 }
 
-bool DefragCursor::Step(Keyspace& keyspace, IsSparse is_sparse) {
+bool DefragCursor::Step(Keyspace& keyspace, IsSparse is_sparse, MayBlock may_block) {
+  const StripeSet stripe = StripeSet::OfSlot(slot_);
+  const StripeLock lock(keyspace, stripe, LockMode::kExclusive, may_block);
+  return !lock.held() || StepWithin(stripe, keyspace, is_sparse);
+}
+
+bool DefragCursor::StepWithin(StripeSet held, Keyspace& keyspace, IsSparse is_sparse) {
   constexpr size_t kBlocksPerStep = 256;
   const int stripe = slot_ / kSlotsPerStripe;
-  const StripeLock lock(keyspace, StripeSet::OfSlot(slot_), LockMode::kExclusive, MayBlock::kNo);
-  if (!lock.held()) return true;
-  DbStripe* const keys =
-      db_ < keyspace.databases() ? keyspace.impl().FindStripe(db_, stripe) : nullptr;
+  const bool visits =
+      db_ < keyspace.databases() && (held.bits() & StripeSet::Of(stripe).bits()) != 0;
+  DbStripe* const keys = visits ? keyspace.impl().FindStripe(db_, stripe) : nullptr;
   Mover mover(is_sparse, kBlocksPerStep);
   for (; slot_ / kSlotsPerStripe == stripe; ++slot_, hash_ = 0) {
     if (keys == nullptr) continue;
@@ -76,6 +85,67 @@ bool DefragCursor::Step(Keyspace& keyspace, IsSparse is_sparse) {
   slot_ = 0;
   db_ = db_ + 1 < keyspace.databases() ? db_ + 1 : 0;
   return db_ != 0;
+}
+
+InlineDefrag& InlineDefrag::Of(Keyspace& keyspace) { return *keyspace.impl().inline_defrag; }
+
+void InlineDefrag::AfterWrite(StripeSet held) {
+  if (SpendCredit()) Measure(/*between_records=*/false);
+  if (!due_) return;
+  Walk([&](DefragCursor& cursor, IsSparse moves) {
+    return cursor.StepWithin(held, keyspace_, moves);
+  });
+}
+
+void InlineDefrag::AfterRecord(MayBlock may_block) {
+  if (SpendCredit()) Measure(/*between_records=*/true);
+  if (!due_ || may_block == MayBlock::kNo) return;
+  Walk([&](DefragCursor& cursor, IsSparse moves) {
+    return cursor.Step(keyspace_, moves, may_block);
+  });
+}
+
+// Each hole goes with an allocation of similar size. Threads take turns as the applier.
+bool InlineDefrag::SpendCredit() {
+  thread_local uint64_t seen = 0;
+  const uint64_t allocated = memory::BytesAllocatedByThread();
+  credit_bytes_ -= static_cast<int64_t>(allocated - std::exchange(seen, allocated));
+  return credit_bytes_ < 0;
+}
+
+void InlineDefrag::Measure(bool between_records) {
+  const memory::Usage usage = memory::ReadUsage();
+  const uint64_t free = usage.BytesBelow(memory::kUsablePercent);
+  // The distance between the point at which writes stop and kUsablePercent.
+  const uint64_t margin = usage.limit_bytes / 32;
+  credit_bytes_ = static_cast<int64_t>(std::max(free, margin) / 8);
+
+  // While writes are admitted, the background task has time for the holes of earlier records.
+  const memory::AllocatorStats now = memory::ReadAllocator();
+  if (!baseline_ || (between_records && free > margin)) baseline_ = now;
+  // Deletions leave holes too, but take no new pages.
+  const uint64_t holes = std::min(now.wasted() - std::min(now.wasted(), baseline_->wasted()),
+                                  now.active - std::min(now.active, baseline_->active));
+  due_ = holes >= std::max(free, margin / 2);
+}
+
+// The allocator fills the oldest holes first, so one walk that moves every block beside a hole
+// empties the newer slabs. The thread's cache would hand out their blocks again.
+void InlineDefrag::Walk(FunctionRef<bool(DefragCursor&, IsSparse)> step) {
+  const uint64_t wasted = memory::ReadAllocator().wasted();
+  const uint64_t begin = Ticks::Now();
+  memory::UseThreadCache(false);
+  const auto beside_hole = [](const void* block) { return memory::FreeShareOfSlab(block) > 0; };
+  for (DefragCursor cursor; step(cursor, beside_hole);) {
+  }
+  memory::UseThreadCache(true);
+  ReleaseFreeMemory();
+  baseline_ = memory::ReadAllocator();
+  due_ = false;
+  KIWI_LOG(kWarn,
+           "writes waited for defragmentation, because memory is short ms={} "
+           "wasted_bytes_before={} wasted_bytes={}",
+           Ticks::ToNs(begin, Ticks::Now()) / 1'000'000, wasted, baseline_->wasted());
 }
 
 }  // namespace kiwi::keyspace

@@ -25,6 +25,7 @@
 
 namespace kiwi::keyspace {
 
+class InlineDefrag;
 class KeyCursor;
 
 // The contents of a logical database. FLUSHDB replaces the whole object with a new one, and SWAPDB
@@ -98,6 +99,7 @@ struct Keyspace::Impl {
   std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};
   std::unique_ptr<Spiller> spiller;
+  std::unique_ptr<InlineDefrag> inline_defrag;
   LazyFree lazy_free;
   FirstReads first_reads;
   std::array<StripeState, kStripeCount> stripes;

@@ -12,6 +12,7 @@
 #include "base/coding.h"
 #include "base/thresholds.h"
 #include "keyspace/body.h"
+#include "keyspace/defrag_cursor.h"
 #include "keyspace/impl.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/types/field_expiries.h"
@@ -129,6 +130,7 @@ void Keyspace::Impl::FreeBody(Body* body) {
 
 Keyspace::Keyspace(const KeyspaceOptions& options) : impl_(std::make_unique<Impl>(options)) {
   impl_->spiller = std::make_unique<Spiller>(this);
+  impl_->inline_defrag = std::make_unique<InlineDefrag>(this);
 }
 Keyspace::~Keyspace() = default;
 

@@ -679,6 +679,7 @@ void Applier::EndRecord(Batch* cause) {
   ServeBlocked(cause);
   if (tier_ != nullptr) [[unlikely]]
     KeepWithinTier();
+  defrag_.AfterRecord(may_block_);
   if (may_block_ == MayBlock::kNo) return;
   checkpointer_->GiveWay();
   keyspace::DocumentListener* const indexes = keyspace_->document_listener();

@@ -25,6 +25,7 @@
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
 #include "keyspace/checkpoint.h"
+#include "keyspace/defrag_cursor.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/tier/tier.h"
 #include "keyspace/uploads.h"
@@ -183,10 +184,10 @@ class Applier final : public raft::StateMachine {
   std::string RefuseBanned(const Request& exec) const;
   // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
   // fallen behind, so the next change of a key may have to write checkpoint data first, or the
-  // search indexes or the spiller have, so the next record may have to wait for them.
+  // search indexes, the spiller or defragmentation have, so the next record may have to wait.
   bool MustLeave() const {
-    return may_block_ == MayBlock::kNo &&
-           (checkpointer_->FallsBehind() || IndexesFallBehind() || spiller_falls_behind_);
+    return may_block_ == MayBlock::kNo && (checkpointer_->FallsBehind() || IndexesFallBehind() ||
+                                           spiller_falls_behind_ || defrag_.due());
   }
   bool IndexesFallBehind() const;
   // Returns the command table entry for a logged write. Returns null if the write is invalid, in
@@ -220,6 +221,7 @@ class Applier final : public raft::StateMachine {
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Tier* const tier_ = keyspace::Tier::Get();  // Null while tiering is off.
+  keyspace::InlineDefrag& defrag_ = keyspace::InlineDefrag::Of(*keyspace_);
   keyspace::Checkpointer* const checkpointer_;
   datadir::SnapshotKeeper* const snapshots_;
   // These fields are unset if the applier has no clients, as in an offline replay.

@@ -14,6 +14,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/runaways.h"
+#include "keyspace/defrag_cursor.h"
 #include "keyspace/tier/spiller.h"
 #include "raft/node/entry_codec.h"
 #include "request/thread_state.h"
@@ -72,10 +73,12 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     };
     if (!visit(i, run_write)) return;
     if (step.logged) ++ordinal;
-    // A write makes its values resident, and nobody else can spill from the locked stripes. A net
-    // loop must not wait for the disk, and runs no transaction with cold keys.
-    if (step.write != nullptr && CurrentLoop() == nullptr)
+    // Nobody else can spill or defragment the locked stripes. A net loop must not wait, and runs
+    // only short transactions without cold keys.
+    if (step.write != nullptr && CurrentLoop() == nullptr) {
       (void)keyspace.spiller().Relieve(0, exclusive);
+      keyspace::InlineDefrag::Of(keyspace).AfterWrite(exclusive);
+    }
   }
   if (budget.work_left() < 0 && commands::CountsAllRunaways(access))
     commands::NoteRunaway(keyspace.records(), access);

@@ -193,10 +193,9 @@ void Budget::LimitGrowth(uint64_t bytes) {
   overdraft_bytes_max_ = std::min(overdraft_bytes_max_, limit - growth_left_);
 }
 
-bool Budget::NoteFragmentedKey(uint64_t hash) {
-  if (fragmented_keys_ == nullptr)
-    fragmented_keys_ = std::make_shared<std::unordered_set<uint64_t>>();
-  return !fragmented_keys_->insert(hash).second;
+void Budget::SpendOncePerKey(uint64_t key_hash, int64_t growth) {
+  if (charged_keys_ == nullptr) charged_keys_ = std::make_shared<std::unordered_set<uint64_t>>();
+  if (charged_keys_->insert(key_hash).second) Spend({.growth = growth});
 }
 
 bool Budget::HasRoomFor(const Cost& cost) const {

@@ -70,6 +70,8 @@ class Budget {
     work_left_ -= cost.work;
     growth_left_ -= cost.growth;
   }
+  // Spends `growth`, unless an earlier call had the same `key_hash`.
+  void SpendOncePerKey(uint64_t key_hash, int64_t growth);
   // Subtracts the cost if the budget covers it. Otherwise exhausts the budget and returns false.
   [[nodiscard]] bool Take(const Cost& cost);
   // Limits all further growth to `bytes`, including the overdraft that HasRoomFor allows.
@@ -85,8 +87,6 @@ class Budget {
     program_ = std::move(text);
     return repeated;
   }
-  // Notes the hash of a key that pays for fragmentation. Returns true if it has paid before.
-  bool NoteFragmentedKey(uint64_t hash);
 
  private:
   int64_t work_left_;
@@ -95,7 +95,7 @@ class Budget {
   bool reduced_ = false;
   std::shared_ptr<const std::string> program_;
   // Null until needed, and shared, because estimates copy the budget.
-  std::shared_ptr<std::unordered_set<uint64_t>> fragmented_keys_;
+  std::shared_ptr<std::unordered_set<uint64_t>> charged_keys_;
 };
 
 // --- for handlers ---

@@ -21,7 +21,6 @@ constexpr size_t kKeyFootprint = 32;
 constexpr size_t kStructureFootprint = 512;
 // The spare pages of a large block are not resident, but moving it leaves two partial pages behind.
 constexpr size_t kBlockStepBytesMax = 8 << 10;
-constexpr int64_t kChunkFootprint = 4 << 10;
 
 bool IsOneBlock(const keyspace::Object& object) {
   switch (object.type()) {
@@ -42,11 +41,6 @@ size_t BlockFootprint(const keyspace::Object& object) {
   if (!object.has_body()) bytes += object.key().size();
   const size_t steps = (bytes + kBlockStepBytesMax - 1) / kBlockStepBytesMax;
   return std::min(keyspace::AllocationSize(bytes), steps * kBlockStepBytesMax);
-}
-
-// A large block leaves whole pages behind, which any size class can use.
-size_t HoleOf(size_t block_bytes) {
-  return block_bytes <= keyspace::kLargeBlockBytes ? block_bytes : 0;
 }
 
 size_t StructureFootprint(const keyspace::Object& object, size_t elements) {
@@ -72,9 +66,7 @@ void Footprint::Add(const keyspace::Object* object) {
   if (object == nullptr) return;
   blocks_ += static_cast<int64_t>(kKeyFootprint);
   if (IsOneBlock(*object)) {
-    const size_t bytes = BlockFootprint(*object);
-    blocks_ += static_cast<int64_t>(bytes);
-    holes_ += static_cast<int64_t>(HoleOf(bytes));
+    blocks_ += static_cast<int64_t>(BlockFootprint(*object));
   } else {
     ++structured_values_;
     structure_ += static_cast<int64_t>(StructureFootprint(*object, object->body()->size()));
@@ -94,17 +86,11 @@ int64_t Footprint::UnpaidSince(const Footprint& before, Args args, int64_t charg
          std::max<int64_t>(structure_ - before.structure_ - overhead, 0);
 }
 
-int64_t Footprint::FragmentationSince(const Footprint& before, int64_t charged) const {
-  const int64_t holes = blocks_ == before.blocks_ ? 0 : before.holes_;
-  return std::max<int64_t>(holes - charged, 0) + (before.structure_ == 0 ? 0 : kChunkFootprint);
-}
-
 uint64_t Footprint::ExpansionMax(const keyspace::Object* object) {
   if (object == nullptr) return 0;  // GrowthOfArgs covers a new value.
   const size_t step = std::min<size_t>(object->memory_bytes() / 4, kBlockStepBytesMax);
-  const size_t moved = HoleOf(object->memory_bytes()) + step;
-  if (!IsOneBlock(*object) || RowOf(object->type()).cursor == nullptr) return moved;
-  return moved + StructureFootprint(*object, WalkElements(*object).size);
+  if (!IsOneBlock(*object) || RowOf(object->type()).cursor == nullptr) return step;
+  return step + StructureFootprint(*object, WalkElements(*object).size);
 }
 
 }  // namespace kiwi::commands

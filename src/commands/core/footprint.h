@@ -18,10 +18,9 @@ class Footprint {
   void Add(const keyspace::Object* object);
   // Returns the growth since `before` that the write `args` has not paid for with `charged` bytes.
   int64_t UnpaidSince(const Footprint& before, Args args, int64_t charged) const;
-  // Returns the fragmentation that the same write may have caused beyond `charged` bytes. A block
-  // that outgrows its size class leaves a hole, which only blocks of the old class can fill. The
-  // model cannot tell when a chunk does so, and assumes that it has.
-  int64_t FragmentationSince(const Footprint& before, int64_t charged) const;
+  // Returns the growth of a chunk that outgrows its size class, or 0 if no value has chunks. The
+  // model cannot tell when that happens. Later writes fill the gained space, so charge it once.
+  int64_t chunk_step() const { return structure_ == 0 ? 0 : 512; }
 
   // Returns how much a short write may add to the value beyond its arguments.
   static uint64_t ExpansionMax(const keyspace::Object* object);
@@ -29,7 +28,6 @@ class Footprint {
  private:
   int64_t blocks_ = 0;     // Keys, strings and packed values.
   int64_t structure_ = 0;  // The nodes and indexes of other values, without their elements' bytes.
-  int64_t holes_ = 0;      // The memory that the blocks would leave behind by moving.
   int structured_values_ = 0;
 };
 

@@ -52,12 +52,6 @@ uint64_t Headroom::ReservationFor(uint64_t bytes) {
 // The growth fits into the free memory, and the heap into the margin that the account leaves.
 uint64_t Headroom::Allowance() const { return free / 4 * 3; }
 
-// At a discount, the whole budget buys at most half of the allowance.
-int64_t Headroom::PriceOfFragmentation(int64_t bytes, int64_t growth_limit) const {
-  const auto half = static_cast<int64_t>(Allowance() / 2);
-  return growth_limit == 0 || half <= growth_limit ? bytes : bytes / (half / growth_limit);
-}
-
 // Other scripts may take the quarter that the allowance leaves.
 bool Headroom::IsUsedUp(const keyspace::Records& records) const {
   return ReadOverruns(records) > overruns + Allowance() / 3;

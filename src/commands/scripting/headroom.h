@@ -33,9 +33,6 @@ struct Headroom {
 
   // Returns the limit for the call's Lua heap, and for its growth beyond its arguments.
   uint64_t Allowance() const;
-  // Returns what `bytes` of possible fragmentation take from a growth budget of `growth_limit`.
-  // Holes are not data, so they cost less while the free memory far exceeds that budget.
-  int64_t PriceOfFragmentation(int64_t bytes, int64_t growth_limit) const;
   // Returns true if the call must not start. Only the applier may call this and Settle.
   bool IsUsedUp(const keyspace::Records& records) const;
   // Records that the call has stored `bytes` beyond its arguments.

@@ -22,6 +22,7 @@
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
+#include "keyspace/defrag_cursor.h"
 #include "keyspace/feature_level.h"
 #include "keyspace/json/path.h"
 #include "keyspace/records.h"
@@ -246,9 +247,12 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
       Run(*command, args, reply);
     }
   }
-  // A write makes its values resident, and a script that may write keeps all others from spilling.
-  if (command->Is(kWrite) && keyspace::Tier::Get() != nullptr) [[unlikely]]
-    (void)ctx_.keyspace.spiller().Relieve(0, keyspace::StripeSet::All());
+  // A script that may write holds all stripes, so no other thread can spill or defragment.
+  if (command->Is(kWrite)) {
+    if (keyspace::Tier::Get() != nullptr) [[unlikely]]
+      (void)ctx_.keyspace.spiller().Relieve(0, keyspace::StripeSet::All());
+    keyspace::InlineDefrag::Of(ctx_.keyspace).AfterWrite(keyspace::StripeSet::All());
+  }
   if (observer == nullptr) return true;
   const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
   observer({*command, args, db_, elapsed_ns, reply.buffer()});
@@ -303,18 +307,10 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   const Footprint before = measure();
   const int64_t left = budget().growth_left();
   Run(command, args, reply);
-  const Footprint after = measure();
-  const int64_t charged = left - budget().growth_left();
-  budget().Spend({.growth = after.UnpaidSince(before, args, charged)});
-
-  const std::optional<Headroom>& headroom = options_.admission.headroom;
-  const int64_t fragmentation = after.FragmentationSince(before, charged);
-  if (!headroom || !command.Is(kDenyOom) || fragmentation == 0) return;
-  // Each key pays once. Its later writes must fill the gained space before it moves again.
+  budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
+  if (!options_.admission.headroom || !command.Is(kDenyOom) || before.chunk_step() == 0) return;
   const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
-  if (budget().NoteFragmentedKey(Hash64(key, static_cast<uint64_t>(target_db)))) return;
-  const int64_t limit = ctx_.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
-  budget().Spend({.growth = headroom->PriceOfFragmentation(fragmentation, limit)});
+  budget().SpendOncePerKey(Hash64(key, static_cast<uint64_t>(target_db)), before.chunk_step());
 }
 
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {

@@ -9,12 +9,11 @@
 namespace kiwi::memory {
 namespace {
 
+constexpr double kSparseSlabShare = 0.25;
 constexpr Defragmenter::Options kUrgentDefrag = {
     .enabled = true, .threshold_lower = 4, .cycle_min = 100, .cycle_max = 100};
 
-int64_t WastedBytes(const AllocatorStats& memory) {
-  return static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
-}
+int64_t WastedBytes(const AllocatorStats& memory) { return static_cast<int64_t>(memory.wasted()); }
 
 // Returns the share of a core to spend, in percent, or 0 if too little is wasted.
 int64_t CorePercent(const Defragmenter::Options& options, const AllocatorStats& memory) {
@@ -80,7 +79,7 @@ void Defragmenter::Step() {
     // The thread's cache would hand out the freed blocks of the sparse slabs again.
     UseThreadCache(false);
     more = cursor_.Step(engine_.keyspace(), [this](const void* block) {
-      const bool sparse = IsInSparseSlab(block);
+      const bool sparse = FreeShareOfSlab(block) > kSparseSlabShare;
       if (sparse) hits_.fetch_add(1, std::memory_order_relaxed);
       return sparse;
     });

@@ -27,6 +27,7 @@ WORK_LIMIT = "storage.apply-work-limit"
 # The error for an unknown command repeats its name, also in a transaction or to a subscriber.
 END = b"end-of-the-form"
 CACHE = {"storage.backend": "memory"}
+MEMBERS_OF_2KB = [f"{i:049}" for i in range(40)]
 
 
 def test_each_command_is_in_one_family(node):
@@ -335,13 +336,21 @@ def test_a_script_moves_many_chunks_to_the_next_size_class(chance):
 @pytest.mark.suite("limits")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
-@pytest.mark.parametrize("command, content", [("RPUSH", ["x" * 49] * 40), ("APPEND", ["x" * 2000]),
-                                              ("SADD", [f"{i:049}" for i in range(40)])], ids=["list", "string", "set"])
-def test_values_that_move_leave_holes(command, content, mode, chance):
-    """Only every second value outgrows its size class, so the pages of the old class stay in use."""
-    create = "for i = ARGV[2], ARGV[2] + 499 do redis.call(ARGV[1], 'k' .. i, unpack(ARGV, 3)) end"
+@pytest.mark.parametrize("create, content, command, argument", [
+    pytest.param("RPUSH", ["x" * 49] * 40, "RPUSH", "y" * 60, id="list-grows"),
+    pytest.param("APPEND", ["x" * 2000], "APPEND", "y" * 60, id="string-grows"),
+    pytest.param("SADD", MEMBERS_OF_2KB, "SADD", "y" * 60, id="set-grows"),
+    pytest.param("RPUSH", ["x" * 49] * 41, "LPOP", 1, id="list-shrinks"),
+    pytest.param("SADD", [*MEMBERS_OF_2KB, "y" * 60], "SREM", "y" * 60, id="set-shrinks")])
+@pytest.mark.parametrize("free_megabytes", [8, pytest.param(40, marks=FULL_DEPTH)])
+def test_values_that_move_leave_holes(create, content, command, argument, mode, free_megabytes, chance):
+    """Only every second value changes its size class, so the pages of the old class stay in use."""
+    script = "for i = ARGV[2], ARGV[2] + 499 do redis.call(ARGV[1], 'k' .. i, unpack(ARGV, 3)) end"
     with contained_node() as node, node.client() as client:
-        insist(node, [call("EVAL", create, 0, command, i, *content) for i in range(0, 40_000, 500)])
-        fill(node, client, 8, chance)
-        write_to_each(node, mode, command, [f"k{i}" for i in range(0, 40_000, 2)], "y" * 60)
+        insist(node, [call("EVAL", script, 0, create, i, *content) for i in range(0, 40_000, 500)])
+        fill(node, client, free_megabytes, chance)
+        write_to_each(node, mode, command, [f"k{i}" for i in range(0, 40_000, 2)], argument)
         assert client.command("DEL", "k0") == 1
+        digest = client.command("DEBUG", "DIGEST")
+        node.kill()
+        assert node.start().command("DEBUG", "DIGEST") == digest

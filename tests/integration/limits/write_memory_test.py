@@ -116,19 +116,10 @@ def test_a_script_pays_for_what_its_short_writes_allocate(start_node, level):
         assert reply is None if level == 2 else "exceeded the limit" in error_of(reply), write
 
 
-@pytest.mark.parametrize("account, fits", [(2 * MB, False), (64 * MB, True)])
-def test_a_script_pays_for_fragmentation_when_memory_is_short(start_node, account, fits):
-    client = start_node({"storage.apply-growth-limit": 4 * MB}).client()
-    client.pipeline([("SET", i + 1, "x" * 2000) for i in range(3000)])
-    ok(client.command("CONFIG", "SET", ACCOUNT, account))
-    reply = client.command("EVAL", "for i = 1, 3000 do redis.call('APPEND', i, ARGV[1]) end", 0, "y" * 60)
-    assert reply is None if fits else "exceeded the limit" in error_of(reply)
-
-
-def test_a_key_pays_for_fragmentation_once_in_a_transaction(start_node):
+def test_a_key_pays_for_its_last_chunk_once_in_a_transaction(start_node):
     client = start_node(NEARLY_FULL).client()
     add = ("EVAL", "for i = 1, 4 do redis.call('XADD', i, '*', 'a', 'b') end", 0)
-    assert client.pipeline([("MULTI",), *[add] * 1000, ("EXEC",)])[-1] == [None] * 1000
+    assert client.pipeline([("MULTI",), *[add] * 3000, ("EXEC",)])[-1] == [None] * 3000
 
 
 def test_a_long_transaction_reserves_for_conversions(start_node):

@@ -74,6 +74,25 @@ TEST_P(DefragTest, KeepsTheCopiesThatShareBlocks) {
   EXPECT_EQ(Dumps(), before);
 }
 
+TEST_P(DefragTest, StepWithinVisitsOnlyHeldStripes) {
+  Fill();
+  keyspace::StripeSet held;
+  const auto count_blocks = [&] {
+    const keyspace::StripeLock lock(keyspace(), held, keyspace::LockMode::kExclusive);
+    size_t blocks = 0;
+    const auto move = [&blocks](const void*) { return ++blocks != 0; };
+    for (keyspace::DefragCursor cursor; cursor.StepWithin(held, keyspace(), move);) {
+    }
+    return blocks;
+  };
+  EXPECT_EQ(count_blocks(), 0u);
+  held.AddKey("set");
+  const size_t of_one_stripe = count_blocks();
+  EXPECT_GT(of_one_stripe, 0u);
+  held.AddAll();
+  EXPECT_GT(count_blocks(), of_one_stripe);
+}
+
 INSTANTIATE_TEST_SUITE_P(Sizes, DefragTest, ::testing::Values<size_t>(3, 60, 3000));
 
 }  // namespace
