@@ -263,7 +263,7 @@ def test_a_watch_outlasts_any_number_of_other_changes(node, client):
 
 
 def test_exec_waits_for_an_entry_with_too_many_changes(start_node):
-    node = start_node()
+    node = start_node({"busy-reply-threshold": 600_000})
     client, other = node.client(), node.client()
     ok(client.command("WATCH", "k"))
     other.send(encode("EVAL", FLOOD + " for i = 1, 3e7 do end", 0))
