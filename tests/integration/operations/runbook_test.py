@@ -37,5 +37,5 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
         follow(machines, section, machine, command, shown)
         if command.startswith("df "):
             machines.ask(2, "FAULT.CLEAR")  # the operator frees space
-    assert machines.ask(1, "GET", "before Back up") == b"yes"
+    assert machines.ask(1, "GET", "before Take a backup") == b"yes"
     assert machines.ask(3, "GET", "before Slow disk") is None, "that was after the backup"
