@@ -107,7 +107,7 @@ chaos: SEED ?= $$RANDOM
 chaos: configure-tests ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 SHARDS=3 TLS=1 ARGS=--readindex)
 	@$(NINJA) build kiwi-server kiwi-ctl linearize
 	@$(PYTEST) -sv --suite=consensus --seconds=$(or $(SECONDS),120) --nodes=$(or $(NODES),3) \
-	  $(if $(SHARDS),--shards=$(SHARDS) tests/chaos/sharded_chaos_test.py,tests/chaos/chaos_test.py) $(ARGS)
+	  $(if $(SHARDS),--shards=$(SHARDS) tests/faults/chaos/sharded_chaos_test.py,tests/faults/chaos/chaos_test.py) $(ARGS)
 
 ### Sources and documents
 
@@ -118,7 +118,7 @@ check.latest = $(MAKE) configure-asan && deps/install.sh check && $(PYTHON) util
 check.all = $(check.latest) --all
 check.coverage = $(MAKE) test-deps && $(CONFIGURE) coverage && $(NINJA) build-coverage kiwi-sim unit_tests && \
   find build-coverage -name '*.gcda' -delete && $(CTEST) build-coverage -L unit && \
-  build-coverage/tests/sim/kiwi-sim --seeds 200 --events 5000 && \
+  build-coverage/tests/sim/raft/kiwi-sim --seeds 200 --events 5000 && \
   utils/coverage.py --build build-coverage --lines-min src/raft/core/=95
 
 check: ## check format, layers, links, Python and thread safety, and lint the latest changes (NAME=all or coverage)
@@ -129,8 +129,8 @@ fmt: ## format all C++ files in place
 	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-19 -i
 
 docs.reference = $(PYTHON) utils/generate_reference.py --server $(SERVER)
-docs.manifests = deps/kubernetes.sh && $(PYTHON) tests/kubernetes/manifests.py
-docs.pictures = deps/install.sh docs && $(PYTHON) tests/monitoring/draw_dashboards.py --server $(SERVER)
+docs.manifests = deps/kubernetes.sh && $(PYTHON) tests/deploy/kubernetes/manifests.py
+docs.pictures = deps/install.sh docs && $(PYTHON) tests/integration/monitoring/draw_dashboards.py --server $(SERVER)
 docs.site = deps/install.sh site && $(PYTHON) -m mkdocs build -f utils/site/mkdocs.yml
 
 docs: $(if $(filter manifests site,$(NAME)),,test-deps programs)

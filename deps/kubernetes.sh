@@ -2,7 +2,7 @@
 # Usage: deps/kubernetes.sh [cluster]
 #
 # Installs Helm from conda-forge into .cache/kubernetes. With `cluster`, it also installs the programs that
-# tests/kubernetes/local.sh runs.
+# tests/deploy/kubernetes/local.sh runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -67,9 +67,9 @@ endforeach()
 add_library(slow_sync MODULE testing/slow_sync.cc)
 target_compile_options(slow_sync PRIVATE -fPIC) # Overrides -fPIE, which suits only programs.
 
-add_subdirectory(chaos)
+add_subdirectory(faults/chaos)
 add_subdirectory(fuzz)
-add_subdirectory(identity_sim)
 add_subdirectory(integration)
-add_subdirectory(shard_sim)
-add_subdirectory(sim)
+add_subdirectory(sim/identity)
+add_subdirectory(sim/raft)
+add_subdirectory(sim/shards)

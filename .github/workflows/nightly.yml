@@ -43,7 +43,7 @@ jobs:
           init-shell: none
       - run: make ${{ matrix.target }} NAME=${{ matrix.suite }} DEPTH=full
         env:
-          LAYOUTS: single=2048 cluster=1024 shards=512  # The default sizes of tests/scale exceed this runner's memory.
+          LAYOUTS: single=2048 cluster=1024 shards=512  # The default sizes of tests/faults/scale exceed this runner's memory.
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

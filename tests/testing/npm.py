@@ -5,7 +5,7 @@ import subprocess
 
 from testing import paths
 
-CLIENTS = paths.ROOT / "tests" / "clients"
+CLIENTS = paths.ROOT / "tests" / "integration" / "clients"
 
 
 def install_client_packages():

@@ -179,7 +179,7 @@ def test_opentelemetry_decodes_the_spans(collector, start_cluster):
         client.pipeline([("SET", "a", 2), ("GET", "a")])
     collector.wait_for(4, name="raft follow")
     cluster.close()
-    decoder = [paths.ROOT / ".cache/otlp/bin/python", paths.ROOT / "tests/monitoring/decode_otlp.py"]
+    decoder = [paths.ROOT / ".cache/otlp/bin/python", paths.ROOT / "tests/integration/monitoring/decode_otlp.py"]
     bodies = b"\n".join(body for _, _, body in collector.requests)
     decoded = subprocess.run(decoder, input=bodies, stdout=subprocess.PIPE, check=True, timeout=120).stdout
     assert decoded.decode().splitlines() == [

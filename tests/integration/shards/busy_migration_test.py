@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from durability.random_state import StateBuilder
+from persistence.random_state import StateBuilder
 from testing import command_generator as names
 from testing.cluster import STEADY
 from testing.paths import is_sanitized

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from durability.random_state import sealed
+from persistence.random_state import sealed
 from testing import paths
 from testing.ctl import RunningImport, ctl, succeeded
 from testing.migration import as_importer, managed_url

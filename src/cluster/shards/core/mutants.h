@@ -1,4 +1,4 @@
-// Deliberate bugs in slot migration, which the simulator (tests/shard_sim) must detect. They exist
+// Deliberate bugs in slot migration, which the simulator (tests/sim/shards) must detect. They exist
 // only in the simulator; elsewhere KIWI_SHARD_MUTANT(x) is the constant false.
 #pragma once
 

@@ -1,4 +1,4 @@
-// Tests what the simulator (tests/identity_sim) cannot show: the codec, malformed input, and
+// Tests what the simulator (tests/sim/identity) cannot show: the codec, malformed input, and
 // options that it lacks.
 #include <gmock/gmock.h>
 

@@ -1,4 +1,4 @@
-// The simulator (tests/sim) checks the tracker's safety. These tests check the details that it
+// The simulator (tests/sim/raft) checks the tracker's safety. These tests check the details that it
 // cannot see.
 #include "raft/node/proposal_tracker.h"
 

@@ -1,4 +1,4 @@
-// Tests rules that the simulator (tests/shard_sim) does not reach.
+// Tests rules that the simulator (tests/sim/shards) does not reach.
 #include "cluster/shards/core/migration.h"
 
 #include <gtest/gtest.h>
