@@ -1,7 +1,7 @@
 // Reads an archive, as described by its manifest at the time of Reader::Open. Reading changes
 // nothing and takes no lock, so an archiver may keep running. None of these classes is thread-safe.
 // Errors name the affected file, and are kCorruption for damage, kConfig for a missing encryption
-// key, or kNetwork for a failure of the bucket.
+// key, or a store failure (location.h).
 #pragma once
 
 #include <cstdint>

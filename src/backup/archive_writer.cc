@@ -45,7 +45,7 @@ Status CheckArchiveLocation(const std::string& dir) {
 
 }  // namespace
 
-Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
+Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir, bool must_exist) {
   KIWI_RETURN_IF_ERROR(CheckArchiveLocation(dir));
   std::unique_ptr<Writer> writer(new Writer(dir));
   if (!InBucket(dir)) {
@@ -58,6 +58,8 @@ Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
   if (Result<Manifest> manifest = ReadManifest(dir, &writer->etag_);
       manifest.status().code() != StatusCode::kNotFound) {
     KIWI_ASSIGN_OR_RETURN(writer->manifest_, std::move(manifest));
+  } else if (must_exist) {
+    return Status(StatusCode::kNotFound, dir + " has been deleted");
   }
   const Manifest& found = writer->manifest_;
   KIWI_ASSIGN_OR_RETURN(const Layout layout, Layout::Find(dir, found));
@@ -235,7 +237,7 @@ Status Writer::ExpireBefore(int64_t unix_ms) {
 Result<Writer::Loss> Writer::FindLoss() const {
   if (manifest_.backups.empty()) return Loss();
   if (const Status read = ReadManifest(dir_).status(); !read.ok()) {
-    if (read.code() == StatusCode::kNetwork) return read;
+    if (IsStoreFailure(read)) return read;
     return Loss{std::string(read.message()), /*hits_newest=*/true};
   }
   const Layout stored = layout();

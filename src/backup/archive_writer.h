@@ -20,14 +20,14 @@
 
 namespace kiwi::backup {
 
-// The class is not thread-safe. After an error it may only be destroyed. kNetwork means that a
-// bucket has failed, and that a new Writer can continue once the bucket works again.
+// The class is not thread-safe. After an error it may only be destroyed. After a store failure
+// (location.h), a new Writer can continue once the bucket works again.
 class Writer {
  public:
   // `dir` is a location (location.h). Creates a directory if it is missing, and locks it. Returns
   // kBusy if another writer has the lock. A bucket has no locks: of two writers, one gets kMismatch
-  // from a later call.
-  static Result<std::unique_ptr<Writer>> Open(const std::string& dir);
+  // from a later call. With `must_exist`, returns kNotFound instead of beginning a new archive.
+  static Result<std::unique_ptr<Writer>> Open(const std::string& dir, bool must_exist);
 
   const Manifest& manifest() const { return manifest_; }
 

@@ -31,7 +31,7 @@ Result<bool> HoldsArchive(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const Kind kind, KindOf(path));
   if (kind != Kind::kFolder) return false;
   const Status manifest = ReadManifest(path).status();
-  if (manifest.code() == StatusCode::kNetwork) return manifest;
+  if (IsStoreFailure(manifest)) return manifest;
   return manifest.ok() || IsArchive(path);
 }
 
@@ -83,7 +83,7 @@ Result<shards::ShardState> LoadGenerationAt(
   for (const std::string& folder : folders) {
     const Result<Manifest> manifest = ReadManifest(folder);
     if (manifest.ok()) newest_first[manifest->generation] = folder;
-    if (manifest.status().code() == StatusCode::kNetwork) return manifest.status();
+    if (IsStoreFailure(manifest.status())) return manifest.status();
   }
   uint64_t successor = current->generation;
   for (const auto& [generation, folder] : newest_first) {

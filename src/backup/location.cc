@@ -111,6 +111,10 @@ class BucketFiles final : public storage::Files {
 
 }  // namespace
 
+bool IsStoreFailure(const Status& status) {
+  return status.code() == StatusCode::kNetwork || status.code() == StatusCode::kFailedPrecondition;
+}
+
 bool InBucket(std::string_view location) { return location.starts_with(s3::kScheme); }
 
 std::string AbsoluteLocation(const std::string& location) {

@@ -2,8 +2,8 @@
 // s3://bucket/key. In a bucket, a file is an object, and a folder is a prefix of other objects'
 // keys. Join locations with "/", and split them with storage::ParentPath and storage::FileName.
 //
-// All functions are thread-safe and block. They return kNetwork if a bucket cannot be reached or
-// refuses a request, so an outage never looks like a missing file.
+// All functions are thread-safe and block. If a bucket cannot be reached or refuses a request, they
+// return an error for which IsStoreFailure holds, so an outage never looks like a missing file.
 #pragma once
 
 #include <cstdint>
@@ -16,6 +16,9 @@
 #include "storage/fs/files.h"
 
 namespace kiwi::backup {
+
+// Returns true for the errors of a bucket that say nothing about the content of a file.
+bool IsStoreFailure(const Status& status);
 
 bool InBucket(std::string_view location);
 // Returns the location in a form that does not depend on the working directory.

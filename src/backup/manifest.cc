@@ -175,7 +175,7 @@ Result<std::vector<std::string>> ListArchiveFiles(const std::string& dir) {
 Result<std::vector<std::string>> ListEarlierArchives(const std::string& dir) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListFolder(dir));
   const Result<Manifest> current = ReadManifest(dir);
-  if (current.status().code() == StatusCode::kNetwork) return current.status();
+  if (IsStoreFailure(current.status())) return current.status();
   std::vector<std::string> paths;
   for (const std::string& name : names) {
     if (current.ok() && name == ObjectFolderName(current->generation)) continue;

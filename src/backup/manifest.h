@@ -100,7 +100,7 @@ struct Manifest {
 std::string EncodeManifest(const Manifest& manifest);
 Result<Manifest> DecodeManifest(std::string_view bytes);
 
-// Below, `dir` is a location (location.h), and a bucket's failures are kNetwork.
+// Below, `dir` is a location, and a bucket fails as location.h describes.
 
 // Returns kNotFound if `dir` has no manifest. For a bucket, stores the manifest's ETag in `etag`.
 Result<Manifest> ReadManifest(const std::string& dir, std::string* etag = nullptr);

@@ -51,7 +51,7 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
 
 // Returns true for an error that says nothing about the archive, because a download has failed.
 bool DownloadFailed(const Status& status) {
-  return status.code() == StatusCode::kNetwork || status.code() == StatusCode::kNoSpace;
+  return IsStoreFailure(status) || status.code() == StatusCode::kNoSpace;
 }
 
 // Returns the skip decisions in the entries after `index`, up to `last`.

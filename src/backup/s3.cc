@@ -283,8 +283,13 @@ struct Response {
            std::ranges::count(kCodes, code) != 0;
   }
   bool Missing() const { return status == 404 && code != "NoSuchBucket" && transfer == CURLE_OK; }
+  // Returns true if the bucket is gone, or the object has moved to an offline storage class. Other
+  // refusals, such as that of a wrong key or region, say nothing about the stored data.
+  bool Irretrievable() const { return code == "NoSuchBucket" || code == "InvalidObjectState"; }
   Status ToStatus(const std::string& url) const {
-    return failure.empty() ? Status() : Status(StatusCode::kNetwork, url + ": " + failure);
+    if (failure.empty()) return {};
+    return {Irretrievable() ? StatusCode::kFailedPrecondition : StatusCode::kNetwork,
+            url + ": " + failure};
   }
 };
 
@@ -401,7 +406,7 @@ void ReadFailure(const Request& request, Response* response) {
         " " + Printable(response->code + ": " + xml.Text(error + "/Message"), kMessageBytesMax);
   }
   const std::string& region = response->headers["x-amz-bucket-region"];
-  if (response->status == 401 || response->status == 403) {
+  if ((response->status == 401 || response->status == 403) && !response->Irretrievable()) {
     response->failure += " (check the credentials and their permissions)";
   } else if (!region.empty() && (response->status == 301 || response->status == 400)) {
     response->failure += " (the bucket needs AWS_REGION=" + region + ")";
@@ -585,6 +590,8 @@ Result<std::string> Publish(Request request, const std::string& write_id,
   if (response.status != 412 && !response.Missing()) return response.ToStatus(request.url);
 
   KIWI_ASSIGN_OR_RETURN(Response found, Send({.method = "HEAD", .url = request.url}));
+  if (found.Missing() && request.headers.contains("if-match"))
+    return Status(StatusCode::kNotFound, request.url + " has been deleted");
   if (!found.failure.empty()) return response.ToStatus(request.url);
   const std::string& writer = found.headers[kWriteIdHeader];
   if (writer == write_id) return found.headers["etag"];

@@ -4,9 +4,12 @@
 // (docs/guides/object-storage.md). Every request rereads them, so credentials can be rotated.
 //
 // All functions are thread-safe and block. They retry transient failures, and limit only the time
-// without progress. Errors name the URL. Unless stated otherwise, they are kInvalidArgument for a
-// malformed URL, and kNetwork for an outage or a refusal. A write that fails with kNetwork may
-// still have taken effect.
+// without progress. Errors name the URL. Unless stated otherwise, they are:
+//
+//   kInvalidArgument     The URL is malformed.
+//   kFailedPrecondition  The bucket does not exist, or the object is in an offline storage class.
+//   kNetwork             An outage or a refusal, which says nothing about the stored objects. A
+//                        write may still have taken effect.
 #pragma once
 
 #include <cstdint>
@@ -36,9 +39,9 @@ Result<bool> Exists(const std::string& url);
 // Returns the names of the objects and prefixes directly below `url`, in ascending order.
 Result<std::vector<std::string>> List(const std::string& url);
 
-// Stores an object atomically, and returns its ETag. If `expected_etag` is given, returns kBusy
-// unless the object has that ETag now; an empty one stands for a missing object. Stores without
-// conditional writes skip this check.
+// Stores an object atomically, and returns its ETag. If `expected_etag` is given, returns kBusy if
+// the object has another ETag, and kNotFound if it has been deleted. An empty `expected_etag`
+// stands for a missing object. Stores without conditional writes skip this check.
 Result<std::string> Put(const std::string& url, std::string_view bytes,
                         const std::optional<std::string>& expected_etag = std::nullopt);
 // Stores a file of any size as a new object, which appears only when it is complete. Returns kBusy

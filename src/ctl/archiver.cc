@@ -262,6 +262,8 @@ class ArchiveReporter {
     // Only an unreachable bucket says nothing about the files that are already stored.
     if (error.code() != StatusCode::kNetwork) state_.restorable = false;
     Send();
+    // No fetch follows that would find a new leader.
+    if (generation_ != 0 && !(source_.connected() && sent_) && source_.Connect().ok()) Send();
   }
 
   // Returns a fault in the form that the cluster accepts.
@@ -709,7 +711,8 @@ Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const 
   Drills drills;
   std::string last_error;
   for (bool has_worked = shard->added(); !shard->stopped(); shard->Sleep(kReopenMs)) {
-    const Result<std::unique_ptr<backup::Writer>> writer = backup::Writer::Open(dir);
+    // A bucket that was emptied during an outage must not look like a first start.
+    const auto writer = backup::Writer::Open(dir, /*must_exist=*/reporter.state().restorable);
     has_worked = has_worked || writer.ok();
     if (writer.ok()) last_error.clear();
     // The destructor waits for a running backup, which must not delay the warning.
@@ -718,7 +721,8 @@ Status ArchiveShard(const ArchiverOptions& options, ArchivedShard* shard, const 
       archiver.emplace(options, shard, writer->get(), &source, &reporter, &drills, clock);
     Status status = archiver ? archiver->Run() : writer.status();
     if (!status.ok()) reporter.SendFailure(status);
-    if (status.code() != StatusCode::kNetwork || options.once || !has_worked) return status;
+    // Even a missing bucket may return, because some stores deny its existence while they start.
+    if (!backup::IsStoreFailure(status) || options.once || !has_worked) return status;
     if (std::exchange(last_error, status.message()) == status.message()) continue;
     PrintEvent(fmt::format("warning: cannot write to {}, trying again: {}", dir, last_error),
                {{"event", "store_failed"}, {"path", dir}, {"error", last_error}});
@@ -747,7 +751,7 @@ class ClusterArchiver {
       runtime::Pause(kSurveyMs * 1ms);
       // Survey first, because the error of a shard that has been removed does not count.
       const Status surveyed = Survey();
-      if (surveyed.code() != StatusCode::kNetwork) KIWI_RETURN_IF_ERROR(surveyed);
+      if (!backup::IsStoreFailure(surveyed)) KIWI_RETURN_IF_ERROR(surveyed);
       if (!surveyed.ok()) Warn("cannot begin the archive of a shard, trying again", surveyed);
       KIWI_RETURN_IF_ERROR(Supervise());
     }

@@ -304,7 +304,7 @@ Status CheckArchive(const OfflineSource& source, std::vector<shards::ShardState>
                              {"time", backup::FormatUtc(backup.unix_ms)},
                              {"stamp", backup.stamp}}));
     const Status listed = reader.ReadHost(backup).status();
-    if (listed.code() == StatusCode::kNetwork) return listed;
+    if (backup::IsStoreFailure(listed)) return listed;
     faults->Add(listed);
     if (!listed.ok()) continue;
     if (auto report = CheckCheckpoint(source, reader.PathOf(backup), faults))
@@ -315,7 +315,7 @@ Status CheckArchive(const OfflineSource& source, std::vector<shards::ShardState>
     const Status read = reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
       return ForEachCommand(entry, [](const LoggedCommand&) { return Status(); });
     });
-    if (read.code() == StatusCode::kNetwork) return read;
+    if (backup::IsStoreFailure(read)) return read;
     faults->Add(read);
   }
   return {};

@@ -134,19 +134,39 @@ def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
 
 
 # SeaweedFS keeps listing an emptied folder, so an archiver refuses to begin there.
-@pytest.mark.parametrize("store", ["fake"], indirect=True)
-def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store):
-    for name in store.keys():
-        store.delete(name)
+def await_no_claim(site, reason):
     wait_until("the archive restores nothing", lambda: site.write() and
                site.leader.status()["archive_restores_until_unix_ms"] == 0, SECONDS, 0.1)
-    site.archiver.kill()
-    site.archiver.wait(PROCESS_SECONDS)
-    for name in store.keys():
-        store.delete(name)
+    site.await_condition("archive-failed", reason)
+
+
+@pytest.mark.parametrize("store", ["fake"], indirect=True)
+@pytest.mark.parametrize("answer", [None, (404, "NoSuchKey"), (503, "SlowDown")], ids=["412", "404", "outage"])
+def test_an_emptied_location_claims_nothing_of_the_old_archive(site, store, answer):
+    """The bucket is emptied just before a conditional write of the manifest, so no check of the files comes first."""
+    def empty_bucket(request):
+        if "if-match" in request.headers:
+            store.objects.clear()
+            if answer:
+                raise Refusal(*answer)
+    working, store.before = store.before, empty_bucket
+    await_no_claim(site, "has been deleted")
+    assert site.archiver.wait(PROCESS_SECONDS) != 0
+    store.before = working
     site.start_archiver(drill_every="0s")
     site.await_healthy()
     assert "not verified" in succeeded(ctl("status", node=site.leader))
+
+
+@pytest.mark.parametrize("store", ["fake"], indirect=True)
+def test_a_missing_bucket_claims_nothing_until_it_returns(site, store):
+    def deny_bucket(request):
+        raise Refusal(404, "NoSuchBucket")
+    working, store.before = store.before, deny_bucket
+    await_no_claim(site, "NoSuchBucket")
+    store.before = working
+    site.await_restore()
+    site.await_healthy()
 
 
 def test_a_drill_notices_a_retired_key(site):
