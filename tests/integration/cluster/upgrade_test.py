@@ -173,11 +173,11 @@ def test_a_recovery_does_not_lower_the_level(cluster):
     for node in (older, lost):
         node.kill()
     shutil.rmtree(older.folder)
-    older.args[HOLD] = BASE_LEVEL
+    older.args[HOLD] = LEVEL - 1
     older.start(wait=False)
     wait_until("the older node answers", older.status)
     refused = try_recover([survivor, older], "--yes")
-    assert refused.returncode != 0 and too_new(BASE_LEVEL) in refused.stderr, refused
+    assert refused.returncode != 0 and too_new(LEVEL - 1) in refused.stderr, refused
     assert feature_level(survivor) == LEVEL
 
 

@@ -10,7 +10,7 @@ from testing.ports import free_port
 from testing.resp import encode, error_of, info, ok, pairs
 from testing.server import FAULTS, ConfiguredServer, Server
 from testing.suites import slow_except
-from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
+from testing.upgrades import BASE_LEVEL, HOLD
 from testing.wait import wait_until
 
 LIST = "maxmemory-evict-databases"
@@ -185,8 +185,8 @@ def test_config_set_waits_for_the_feature_level(start_cluster):
     change = ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", LIST, 1)
     with follower.client() as client:
         for reply in client.command(*change), client.pipeline([("MULTI",), change, ("EXEC",)])[-1][0]:
-            assert f"needs feature level {LEVEL}" in error_of(reply)
-    assert f"needs feature level {LEVEL}" in error_of(follower.command("CONFIG", "SET", QUOTA, 50))
+            assert "needs feature level 3" in error_of(reply)
+    assert "needs feature level 3" in error_of(follower.command("CONFIG", "SET", QUOTA, 50))
     assert policy_and_list(follower) == ("noeviction", "all")
 
 
@@ -198,7 +198,7 @@ def test_a_configured_policy_waits_together_with_its_list(start_cluster, size, s
         restart_with_options(cluster, node, PROTECTING)
     for node in cluster.servers:
         wait_until("the condition names the level",
-                   lambda: f"waits for feature level {LEVEL}" in node.conditions().get("settings-not-in-force", ""))
+                   lambda: "waits for feature level 3" in node.conditions().get("settings-not-in-force", ""))
         assert policy_and_list(node) == ("noeviction", "all")
         restart_with_options(cluster, node, {HOLD: 0})
     wait_until("the settings change", lambda: policy_and_list(node) != ("noeviction", "all"))

@@ -16,7 +16,7 @@ from testing.ctl import ctl, succeeded
 from testing.resp import RespError, error_of, info, ok
 from testing.server import FAULTS, Server
 from testing.small_disk import SmallDisk, SmallDiskServer
-from testing.upgrades import BASE_LEVEL, HOLD, RELEASED
+from testing.upgrades import HOLD, RELEASED, RELEASED_LEVEL
 from testing.wait import wait_until
 
 MB = 1 << 20
@@ -342,7 +342,7 @@ def test_a_backup_restores_with_and_without_a_tier(start_node, tmp_path):
 
 @pytest.mark.suite("durability")
 def test_the_last_release_restores_a_tiered_nodes_backup(start_node, tmp_path):
-    node = start_node(TIERED | {HOLD: BASE_LEVEL})
+    node = start_node(TIERED | {HOLD: RELEASED_LEVEL})
     fill(node)
     succeeded(ctl("backup", tmp_path / "backup", node=node))
     assert_values(start_node({"restore-from": tmp_path / "backup"}, binary=RELEASED))

@@ -10,20 +10,18 @@ from testing import paths
 from testing.cluster import wait_equal
 from testing.ctl import ctl, succeeded
 from testing.mixed_load import MixedLoad
-from testing.resp import error_of, ok
+from testing.resp import ok
 from testing.shards import SLOTS
-from testing.upgrades import CHECKOUT, HOLD, RELEASED, feature_level, restart_with, supported_level
+from testing.upgrades import CHECKOUT, HOLD, LEVEL, RELEASED, RELEASED_LEVEL, feature_level, restart_with
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.suite("durability")
-NEW_SETTING = ("CONFIG", "SET", "maxmemory-evict-databases", 1)
 CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
 
 
 def observe(golden, client):
     """Gives expiry times relative to one of them, because changes of the leader shift them all (decision 013)."""
     seen = golden["observe"](client) | CHANGED_BY_THE_LOAD
-    seen["EVENTS LIST"] = [rule[:10] for rule in client.command("EVENTS", "LIST")]  # Later fields are new.
     origin = seen["PEXPIRETIME string:expiring"]
     assert abs(origin - golden["FAR_FUTURE_MS"]) < 60_000
     for name, reply in seen.items():
@@ -61,8 +59,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
                 restart_with(node, binary)
                 succeeded(ctl("status", "--wait", node=node))
                 succeeded(ctl("transfer", node.id, node=node))
-                if binary != RELEASED:
-                    assert "feature level" in error_of(node.command(*NEW_SETTING))
+                assert feature_level(node) == RELEASED_LEVEL
                 with node.client() as client:
                     assert observe(golden, client) == expected
                     golden["send"](client, golden["random_commands"]())
@@ -71,8 +68,7 @@ def test_a_cluster_upgrades_and_rolls_back_under_load(start_cluster, seed):
             del node.args[HOLD]
             restart_with(node, paths.kiwi_server())
             cluster.wait_serving()
-        wait_until("the level is that of this build", lambda: feature_level(node) == supported_level(node))
-        ok(node.command(*NEW_SETTING))
+        wait_until("the level is that of this build", lambda: feature_level(node) == LEVEL)
     wait_equal(cluster.servers)
 
 
