@@ -14,7 +14,7 @@ if [[ $ID != debian ]]; then
 fi
 deps/install.sh build arm64
 
-mapfile -t libraries < <(grep -x '[^#]*-dev' deps/packages/build.txt | grep -vx -e dpkg-dev -e 'liblua.*')
+mapfile -t libraries < <(deps/install.sh --list build | grep -e '-dev$' | grep -vx -e dpkg-dev -e 'liblua.*')
 key=$(cat deps/arm64.sh /etc/os-release - <<<"${libraries[*]}" | sha256sum | cut -c-16)
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/kiwi
 readonly sysroot=$cache/arm64-$key

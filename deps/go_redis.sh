@@ -15,4 +15,4 @@ fetch() {
 fetch golang-github-redis-go-redis github.com/redis/go-redis/v9
 fetch golang-github-cespare-xxhash github.com/cespare/xxhash/v2
 fetch golang-github-dgryski-go-rendezvous github.com/dgryski/go-rendezvous
-[[ -x .cache/go/tools/bin/go ]] || micromamba create -q -y -p "$PWD/.cache/go/tools" -c conda-forge go-nocgo
+deps/conda.sh go/tools go-nocgo

@@ -1,9 +1,9 @@
 #!/bin/bash
-# Usage: deps/install.sh GROUP...
+# Usage: deps/install.sh [--list] GROUP...
 #
-# Installs the missing Debian packages of deps/packages/GROUP.txt. It needs root or sudo only if a package is missing.
-# On a system without apt, it prints the list and succeeds; CMake then names the libraries that it cannot find.
-# A name that ends in `?` is optional: it is installed along with other missing packages, if apt knows it.
+# Installs the missing Debian packages of these groups of deps/packages.txt. It needs root or sudo only if a package is
+# missing. On a system without apt, it prints the list and succeeds; CMake then names the libraries that it cannot find.
+# With --list, it only prints their names, one in each line.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -16,16 +16,25 @@ as_root() {
   if ((EUID == 0)); then "$@"; else sudo --preserve-env=http_proxy,https_proxy,no_proxy "$@"; fi
 }
 
-groups=$(basename -s .txt packages/*.txt | xargs)
+# Prints the lines of a group.
+lines_of() {
+  awk -v header="[$1]" '/^\[/ { inside = $0 == header; next } inside' packages.txt
+  [[ $1 != test ]] || cat /dev/null ../examples/*/packages.txt
+}
+
+list_only=false
+if [[ ${1:-} == --list ]]; then list_only=true && shift; fi
+groups=$(sed -n 's/^\[\(.*\)\]$/\1/p' packages.txt | xargs)
 (($#)) || die "name at least one group: $groups"
-lists=()
-shopt -s nullglob
 for group; do
-  [[ -f packages/$group.txt ]] || die "unknown group '$group'; the groups are: $groups"
-  lists+=("packages/$group.txt")
-  [[ $group != test ]] || lists+=(../examples/*/packages.txt)
+  [[ " $groups " == *" $group "* ]] || die "unknown group '$group'; the groups are: $groups"
 done
-mapfile -t packages < <(grep -hEv '^(#|$)' "${lists[@]}" | sort -u)
+shopt -s nullglob
+mapfile -t packages < <(for group; do lines_of "$group"; done | grep -Ev '^(#|$)' | sort -u)
+if $list_only; then
+  printf '%s\n' "${packages[@]}"
+  exit 0
+fi
 
 if ! command -v apt-get >/dev/null; then
   echo "This system has no apt. Kiwi needs its equivalents of these Debian packages (? marks an optional one):"
@@ -34,7 +43,7 @@ if ! command -v apt-get >/dev/null; then
 fi
 
 # Concurrent calls, as under `make -j`, take turns.
-exec 9<packages
+exec 9<packages.txt
 flock 9
 
 mapfile -t missing < <(printf '%s\n' "${packages[@]}" | grep -v '?$' |

@@ -2,7 +2,7 @@
 # Usage: utils/minimal_root.sh RELEASE FOLDER [PACKAGE,...]
 #
 # Creates a minimal Debian system in FOLDER from the host's mirror (or MIRROR), with the host's settings for apt.
-# It needs root and the packages of deps/packages/fresh.txt.
+# It needs root and the group `fresh` of deps/packages.txt.
 set -euo pipefail
 readonly release=$1 root=$2
 packages=${3:-}

@@ -4,14 +4,12 @@ kiwi_dependency(benchmark libbenchmark-dev HEADER benchmark/benchmark.h LIBRARY 
 kiwi_dependency(benchmark_main libbenchmark-dev HEADER benchmark/benchmark.h LIBRARY benchmark_main)
 include_directories(${PROJECT_SOURCE_DIR}/tests)
 
-add_custom_target(benches)
 # As in the server, the optimised objects are linked first.
 get_property(path_objects GLOBAL PROPERTY KIWI_PATH_OBJECTS)
 file(GLOB sources CONFIGURE_DEPENDS *_bench.cc)
 foreach(source IN LISTS sources)
   cmake_path(GET source STEM name)
   add_executable(${name} ${source} ${path_objects} ../testing/tables.cc)
-  add_dependencies(benches ${name})
   target_link_libraries(${name} PRIVATE kiwi_server deps::benchmark_main deps::benchmark)
 endforeach()
 

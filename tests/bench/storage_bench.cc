@@ -1,5 +1,5 @@
 // What the storage interface and the Raft log cost over RocksDB itself: one entry of 3 KB a write,
-// as a busy node makes them. Run where the disk does not blur it: TMPDIR=/dev/shm storage_bench
+// as a busy node makes them. `make bench-storage` runs it in memory, where no disk blurs it.
 #include <benchmark/benchmark.h>
 #include <rocksdb/db.h>
 #include <rocksdb/options.h>
