@@ -4,13 +4,8 @@ import time
 import pytest
 
 import workload
-from chaos_test import Run, chosen_faults
-from sharded_chaos_test import ShardedRun
+from runs import CACHE, LOSSLESS, ONE_AT_A_TIME, Run, ShardedRun, chosen_faults
 from testing.suites import by_depth
-
-CACHE = {"storage.backend": "memory", "fault.file-layer": "no"}
-ONE_AT_A_TIME = ["kill-one", "pause", "halves", "isolated-leader", "one-way", "transfer"]
-LOSSLESS = [*ONE_AT_A_TIME, "bridge", "bad-links", "clock-skew", "clock-drift", "membership"]
 
 
 def allow_emptying(run):

@@ -11,8 +11,7 @@ import time
 
 import pytest
 
-from chaos_test import chosen_faults
-from search_chaos_test import start_under_nemesis
+from runs import chosen_faults, start_under_nemesis
 from testing.events import add_rule, events_in
 from testing.resp import RespError, ok
 from testing.suites import by_depth

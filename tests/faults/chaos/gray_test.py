@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import workload
-from chaos_test import Run, chosen_faults
+from runs import Run, chosen_faults
 from testing.cluster import Cluster
 from testing.disturbance import simulated_disk
 from testing.leases import Renewer

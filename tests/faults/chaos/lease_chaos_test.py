@@ -1,9 +1,7 @@
 """Reads stay linearizable while every kind of fault strikes the followers' read leases."""
 import pytest
 
-from cache_chaos_test import CACHE, LOSSLESS
-from chaos_test import Run
-from sharded_chaos_test import ShardedRun
+from runs import CACHE, LOSSLESS, Run, ShardedRun
 from testing.suites import by_depth
 
 LAYOUTS = {"three": (Run, {"nodes": 3}),

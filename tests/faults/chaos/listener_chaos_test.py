@@ -8,11 +8,9 @@ import pytest
 
 import listener_checks
 import workload
-from cache_chaos_test import CACHE, LOSSLESS
-from chaos_test import PROCESSES, Run, chosen_faults
 from listener_workload import OPTIONS, ROLES, Appender, Producer, list_groups, queue_names
 from nemesis import FAULTS, ONLY_IF_NAMED
-from sharded_chaos_test import ShardedRun
+from runs import CACHE, LOSSLESS, PROCESSES, Run, ShardedRun, chosen_faults
 from testing.server import SHORT_LOG
 from testing.suites import by_depth
 from testing.wait import wait_until

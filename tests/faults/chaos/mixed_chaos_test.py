@@ -1,7 +1,7 @@
 """The chaos run in the middle of an upgrade: some nodes run the last release, and the others this build."""
 import pytest
 
-from chaos_test import Run
+from runs import Run
 from testing.suites import by_depth
 from testing.upgrades import HOLD, RELEASED, RELEASED_LEVEL
 

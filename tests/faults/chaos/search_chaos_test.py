@@ -11,13 +11,8 @@ import time
 
 import pytest
 
-from chaos_test import chosen_faults
-from nemesis import Nemesis
-from sharded_chaos_test import Mover, Nemeses
-from testing.cluster import Cluster
+from runs import chosen_faults, start_under_nemesis
 from testing.resp import RespError, ok, pairs
-from testing.server import FAULTS
-from testing.shards import Shards
 from testing.suites import by_depth
 from testing.wait import join_all, wait_until
 
@@ -47,18 +42,6 @@ def put(token, serial, holds):
     if token in TOKENS["hashes"]:
         return "HSET", holder(token, serial), *(word for field in fields.items() for word in field)
     return "JSON.SET", holder(token, serial), "$", json.dumps(fields)
-
-
-def start_under_nemesis(seed, shards, nodes, *, faults=(), without=(), options=None):
-    """Returns running nodes, their nemesis, and with shards a thread that would migrate slots."""
-    args = {**FAULTS, "raft.checkpoint-entries": 300, **(options or {})}  # A node that lags needs a snapshot.
-    settings = {"skew_ms": 100, "drift_percent": 9, "members_changed": lambda: None}
-    plan = (random.Random(f"{seed}-nemesis"), settings, faults, [*without, "restored-backup"])
-    if shards == 1:
-        cluster = Cluster(args, nodes, metrics=True).start()
-        return cluster, Nemesis(cluster, *plan), None
-    started = Shards(shards, nodes, args=args, metrics=True).start()
-    return started, Nemeses(started.clusters, *plan), Mover(started, random.Random(f"{seed}-mover"))
 
 
 class SearchRun:

@@ -8,10 +8,9 @@ import itertools
 import pytest
 
 import golden_data
-import golden_test
-from commands import lua_test
+import golden_files
 from random_state import StateBuilder
-from testing import json_model, paths
+from testing import json_model, lua_programs, paths
 from testing.cluster import ELECTION, Cluster, wait_equal
 from testing.command_generator import FLOATS, ODD_FLOATS, Generator
 from testing.resp import ok, pairs
@@ -84,12 +83,12 @@ def compare(cluster, calls):
     return len(native)
 
 
-@pytest.mark.parametrize("release", golden_test.FROZEN, ids=golden_test.name_of)
+@pytest.mark.parametrize("release", golden_files.FROZEN, ids=golden_files.name_of)
 def test_the_golden_data_opens(release, tmp_path):
     for data in sorted(release.glob("*/data")):
-        golden_test.test_a_golden_data_directory_opens(data.parent, start_emulated, tmp_path / data.parent.name)
+        golden_files.assert_opens(data.parent, start_emulated, tmp_path / data.parent.name)
     for name in ("archive", "backup"):
-        golden_test.assert_data(start_emulated({"restore-from": release / "saved" / name}), release / "saved")
+        golden_files.assert_data(start_emulated({"restore-from": release / "saved" / name}), release / "saved")
 
 
 def test_scripts_agree_on_extreme_numbers_and_high_bytes(mixed):
@@ -116,8 +115,9 @@ def test_commands_agree_on_floats(mixed, chance):
 
 
 def test_random_scripts_agree(mixed, seed):
-    epilogue = lua_test.EPILOGUE.replace(b"%.10g", b"%.17g")
-    calls = [(lua_test.PROLOGUE + program + epilogue, 10) for program in lua_test.random_programs(seed, count=2000)]
+    epilogue = lua_programs.EPILOGUE.replace(b"%.10g", b"%.17g")
+    calls = [(lua_programs.PROLOGUE + program + epilogue, 10)
+             for program in lua_programs.random_programs(seed, count=2000)]
     assert compare(mixed, calls) > 100, "too few programs run to their end"
 
 

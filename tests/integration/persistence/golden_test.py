@@ -3,22 +3,16 @@
 Of version 0.10, only the backup restores. Its data directories and archives are refused, and stay as they are.
 """
 import contextlib
-import json
 import shutil
 
 import pytest
 
-import golden_data
 import golden_make
-from testing import paths
+from golden_files import FROZEN, RELEASES, UNPUBLISHED, assert_data, assert_opens, name_of
 from testing.ctl import ctl, refusal, succeeded
-from testing.keys import KEY_FILE
 from testing.resp import error_of, ok
 from testing.server import UNFETCHED, Server
 
-RELEASES = sorted((paths.ROOT / "tests" / "golden").iterdir())
-UNPUBLISHED = paths.ROOT / "tests" / "golden" / "0.10.0"
-FROZEN = [release for release in RELEASES if release != UNPUBLISHED]
 STEPS = "An older version of Kiwi wrote this"
 
 
@@ -40,25 +34,10 @@ def copy_of(tmp_path):
     assert not [path for path in before | after if before.get(path) != after.get(path)]
 
 
-def name_of(path):
-    return str(path.relative_to(UNPUBLISHED.parent))
-
-
-def assert_data(node, folder):
-    with node.client() as client:
-        assert golden_data.observe(client) == json.loads((folder / "expected.json").read_text())
-
-
 @pytest.mark.parametrize("folder", sorted(data.parent for release in FROZEN for data in release.glob("*/data")),
                          ids=name_of)
 def test_a_golden_data_directory_opens(folder, start_node, tmp_path):
-    engine = folder.name.partition("-")[0]
-    args = {KEY_FILE: folder / "key"} if folder.name == "encrypted" else {"raft.log-engine": engine}
-    node = start_node(args, folder=shutil.copytree(folder / "data", tmp_path / "data"))
-    assert_data(node, folder)
-    ok(node.command("RAFT.CHECKPOINT"))
-    node.kill()
-    assert_data(node.start(), folder)
+    assert_opens(folder, start_node, tmp_path)
 
 
 @pytest.mark.parametrize("release", FROZEN, ids=name_of)
