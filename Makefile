@@ -1,13 +1,18 @@
 # The one entry point, for people and for CI. `make` lists the targets.
 SHELL := /bin/bash
 JOBS ?= $(shell utils/processors.sh)
-# Tests also wait for elections, syncs and timeouts, so three of them share a processor.
-TEST_JOBS ?= $(shell echo $$((3 * $(JOBS))))
+# Tests also wait for elections, syncs and timeouts, so four of them share a processor.
+TEST_JOBS ?= $(shell echo $$((4 * $(JOBS))))
 CONF ?= conf/kiwi.conf
 export WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
-# Only the command line sets NAME, because some systems have it in their environment.
-NAME =
+# Only the command line sets these, because the environment may have variables of the same names.
+SUITE =
+EXCEPT =
+DATE = $(shell git log -1 --format=%cs)
+ifeq ($(origin NAME),command line)
+$(error NAME= has been replaced by targets such as bench-cache, and by `make verify SUITE=...`. `make` lists them)
+endif
 MAKEFLAGS += --no-print-directory
 
 CONFIGURE = cmake --log-level=WARNING >/dev/null --preset
@@ -16,6 +21,8 @@ export CTEST_PARALLEL_LEVEL = $(TEST_JOBS)
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 --test-dir
 PYTEST = $(PYTHON) -m pytest $(if $(TLS),--tls) $(if $(SEED),--seed=$(SEED))
 SERVER = build/src/kiwi-server
+# Converts the processor seconds of a build into minutes. Its longest units keep more than six cores from helping.
+minutes = $$((($(1) / ($(JOBS) < 6 ? $(JOBS) : 6) + 59) / 60))
 # The benchmarks import tests/testing.
 export PYTHONPATH := $(CURDIR)/tests
 # The order of a set must not change a randomized test, and pytest's workers share the cached bytecode.
@@ -27,11 +34,12 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 
 help:
-	@awk -F':.*## ' '/^### /{print "\n" substr($$0, 5)} /^[a-z-]+:.*## /{printf "  %-9s %s\n", $$1, $$2}' Makefile
+	@awk -F':.*## ' '/^### /{print "\n" substr($$0, 5)} /^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' Makefile
 
 configure-server:
 	@deps/install.sh build
 	@test -f build/build.ninja || $(CONFIGURE) default -DBUILD_TESTING=OFF
+	@test -f $(SERVER) || echo "The first build takes $(call minutes,450) to $(call minutes,1200) minutes on $(JOBS) cores."
 
 test-deps:
 	@deps/install.sh build test
@@ -94,14 +102,27 @@ clean: ## remove all build directories
 
 ### Test
 
-test: build ## test every part of Kiwi, with fixed seeds and without privileges (ARGS go to pytest)
-	@$(CTEST) build -LE 'slow|consensus'
-	@$(PYTEST) --collect-only >/dev/null || true # Compiles the tests once for all workers, which report any error.
-	@$(PYTEST) -q -n $(TEST_JOBS) $(ARGS)
+# Runs the Python tests that the argument selects. The first call compiles them once for all workers.
+pytest = $(PYTEST) --collect-only $(1) >/dev/null; $(PYTEST) -q -n $(TEST_JOBS) $(1) $(ARGS)
+ROTATION = --suite=slow,durability --rotation=$(DATE) -m 'not heavy' tests
 
-verify: ## run the long suites of tests/suites.toml (NAME=durability, consensus/chaos or failed; DEPTH=full SEED=7 TLS=1)
+test: configure-tests ## run a short test of every part of Kiwi, with fixed seeds and without privileges (ARGS go to pytest)
+	@$(NINJA) build smoke_tests
+	@$(CTEST) build -L smoke
+	@$(call pytest,-m smoke)
+	@echo 'Kiwi works on this machine. `make test-all` adds the other unit tests, the fuzzers, and all tests of each feature.'
+
+test-all: build ## run all tests outside the long suites (ARGS go to pytest; EXCEPT=smoke leaves out those of `make test`)
+	@$(CTEST) build -LE 'slow|consensus$(if $(EXCEPT),|$(EXCEPT))'
+	@$(call pytest,$(if $(EXCEPT),-m 'not $(EXCEPT)'))
+
+test-rotation: build ## run a tenth of the suites slow and durability, chosen by the date of the last commit (DATE=2027-01-31)
+	@deps/install.sh power
+	@$(call pytest,$(ROTATION))
+
+verify: ## run the long suites of tests/suites.toml (SUITE=durability, consensus/chaos or failed; DEPTH=full SEED=7 TLS=1)
 	@exec env PYTHON='$(PYTHON)' JOBS=$(JOBS) TEST_JOBS=$(TEST_JOBS) NINJA='$(NINJA)' CTEST='$(CTEST)' \
-	  $(PYTHON) utils/verify.py $(NAME) $(if $(DEPTH),--depth=$(DEPTH)) $(if $(SEED),--seed=$(SEED))
+	  $(PYTHON) utils/verify.py $(SUITE) $(if $(DEPTH),--depth=$(DEPTH)) $(if $(SEED),--seed=$(SEED))
 
 chaos: SEED ?= $$RANDOM
 chaos: configure-tests ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 SHARDS=3 TLS=1 ARGS=--readindex)
@@ -111,52 +132,96 @@ chaos: configure-tests ## check linearizability under faults (SECONDS=600 SEED=7
 
 ### Sources and documents
 
-# `make docs NAME=pictures` runs the commands in docs.pictures, and `make check` and `make bench` work in the same way.
-named = $(or $($@.$(or $(NAME),$(1))),$(error NAME must be one of: $(sort $(patsubst $@.%,%,$(filter $@.%,$(.VARIABLES))))))
+check: test-deps ## check format, layers, links, generated files, Python and thread safety, and lint the latest changes
+	@$(PYTEST) -q -m static --dearest=0
+	@$(MAKE) configure-asan
+	@deps/install.sh check
+	@$(PYTHON) utils/check.py --jobs $(JOBS) $(ARGS)
 
-check.latest = $(MAKE) configure-asan && deps/install.sh check && $(PYTHON) utils/check.py --jobs $(JOBS)
-check.all = $(check.latest) --all
-check.coverage = $(MAKE) test-deps && $(CONFIGURE) coverage && $(NINJA) build-coverage kiwi-sim unit_tests && \
-  find build-coverage -name '*.gcda' -delete && $(CTEST) build-coverage -L unit && \
-  build-coverage/tests/sim/raft/kiwi-sim --seeds 200 --events 5000 && \
-  utils/coverage.py --build build-coverage --lines-min src/raft/core/=95
+check-all: override ARGS += --all
+check-all: check ## like check, but lint every file
 
-check: ## check format, layers, links, Python and thread safety, and lint the latest changes (NAME=all or coverage)
-	@$(call named,latest) $(ARGS)
+check-coverage: test-deps ## measure the line coverage of the unit tests and the simulator
+	@$(CONFIGURE) coverage
+	@$(NINJA) build-coverage kiwi-sim unit_tests
+	@find build-coverage -name '*.gcda' -delete
+	@$(CTEST) build-coverage -L unit
+	@build-coverage/tests/sim/raft/kiwi-sim --seeds 200 --events 5000
+	@utils/coverage.py --build build-coverage --lines-min src/raft/core/=95 $(ARGS)
 
 fmt: ## format all C++ files in place
 	@deps/install.sh check
 	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-19 -i
 
-docs.reference = $(PYTHON) utils/generate_reference.py --server $(SERVER)
-docs.manifests = deps/kubernetes.sh && $(PYTHON) tests/deploy/kubernetes/manifests.py
-docs.pictures = deps/install.sh docs && $(PYTHON) tests/integration/monitoring/draw_dashboards.py --server $(SERVER)
-docs.site = deps/install.sh site && $(PYTHON) -m mkdocs build -f utils/site/mkdocs.yml
+docs: test-deps programs ## generate docs/reference
+	@$(PYTHON) utils/generate_reference.py --server $(SERVER) $(ARGS)
 
-docs: $(if $(filter manifests site,$(NAME)),,test-deps programs)
-docs: ## generate docs/reference, the site in build/site (NAME=site), the Kubernetes manifests (NAME=manifests; needs micromamba) or docs/grafana/*.png (NAME=pictures)
-	@$(call named,reference)
+docs-site: ## build the documentation site in build/site
+	@deps/install.sh site
+	@$(PYTHON) -m mkdocs build -f utils/site/mkdocs.yml $(ARGS)
 
-### Benchmarks, which update docs/performance*.md
+docs-manifests: ## generate the Kubernetes manifests (needs micromamba)
+	@deps/kubernetes.sh
+	@$(PYTHON) tests/deploy/kubernetes/manifests.py
+
+docs-pictures: test-deps programs ## draw docs/grafana/*.png
+	@deps/install.sh docs
+	@$(PYTHON) tests/integration/monitoring/draw_dashboards.py --server $(SERVER) $(ARGS)
+
+### Benchmarks, most of which update docs/performance*.md (ARGS=--help)
 
 BUILD_BENCH = deps/install.sh bench && $(CONFIGURE) default -DKIWI_BENCHMARKS=ON && $(NINJA) build
 BENCH = $(PYTHON) tests/bench
-bench.peers = deps/peers.sh kvrocks && $(MAKE) release && $(BUILD_BENCH) workload_load delay_relay slow_sync && \
-  $(BENCH)/run.py --kiwi-binary build-release/src/kiwi-server
-bench.cluster = deps/install.sh bench-extra && $(BUILD_BENCH) cluster_load && \
-  $(BENCH)/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load
-bench.replication = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/replication.py
-bench.listeners = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/listeners.py
-bench.cache = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/cache.py $(if $(TRACES),--traces $(TRACES))
-bench.standby = $(BENCH)/standby.py
-bench.shards = deps/peers.sh && $(BENCH)/shards.py
-bench.traces = deps/peers.sh && $(BENCH)/traces.py $(TRACES)
-bench.tiering = deps/peers.sh kvrocks && $(BUILD_BENCH) workload_load && $(BENCH)/tiering.py
-bench.memory = deps/peers.sh && $(BENCH)/memory.py
-bench.restart = deps/peers.sh && $(BUILD_BENCH) workload_load && $(BENCH)/restart.py --kiwi-binary $(SERVER)
-bench.runtime = deps/install.sh bench-extra && \
-  $(BUILD_BENCH) kiwi-server-plain-queue runtime_load priority_channel_bench && $(BENCH)/runtime.py --build build
 
-bench: $(if $(filter-out peers listeners restart standby tiering,$(NAME)),,npm)
-bench: test-deps programs ## compare with Valkey, Redis and Kvrocks (ARGS=--help; NAME=cluster, replication, listeners, cache, shards, standby, tiering, traces, memory, restart or runtime)
-	@$(call named,peers) $(ARGS)
+peers: test-deps programs
+	@deps/peers.sh
+
+load-generator: peers
+	@$(BUILD_BENCH) workload_load
+
+bench: npm load-generator release ## compare with Valkey, Redis and Kvrocks
+	@deps/peers.sh kvrocks
+	@$(BUILD_BENCH) delay_relay slow_sync
+	@$(BENCH)/run.py --kiwi-binary build-release/src/kiwi-server $(ARGS)
+
+bench-runtime: test-deps programs ## priorities, elastic pools and the overhead of metrics
+	@deps/install.sh bench-extra
+	@$(BUILD_BENCH) kiwi-server-plain-queue runtime_load priority_channel_bench
+	@$(BENCH)/runtime.py --build build $(ARGS)
+
+bench-cluster: test-deps programs ## three nodes beside etcd and Valkey
+	@deps/install.sh bench-extra
+	@$(BUILD_BENCH) cluster_load
+	@$(BENCH)/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load $(ARGS)
+
+bench-replication: load-generator ## the cost of replication beside Valkey's
+	@$(BENCH)/replication.py $(ARGS)
+
+bench-listeners: load-generator ## subscribers and blocked clients
+	@$(BENCH)/listeners.py $(ARGS)
+
+bench-cache: load-generator ## the cache mode (TRACES=FOLDER)
+	@$(BENCH)/cache.py $(if $(TRACES),--traces $(TRACES)) $(ARGS)
+
+bench-traces: peers ## miss ratios on recorded traces (TRACES=FOLDER)
+	@$(BENCH)/traces.py $(TRACES) $(ARGS)
+
+bench-memory: peers ## the memory of each type
+	@$(BENCH)/memory.py $(ARGS)
+
+bench-shards: peers ## shards and the migration of slots
+	@$(BENCH)/shards.py $(ARGS)
+
+bench-standby: test-deps programs ## the cost of a standby region
+	@$(BENCH)/standby.py $(ARGS)
+
+bench-tiering: load-generator ## cold values beside Kvrocks
+	@deps/peers.sh kvrocks
+	@$(BENCH)/tiering.py $(ARGS)
+
+bench-restart: load-generator ## the time of a restart
+	@$(BENCH)/restart.py --kiwi-binary $(SERVER) $(ARGS)
+
+bench-storage: configure-tests ## the overhead of the storage interface over RocksDB itself
+	@$(BUILD_BENCH) storage_bench
+	@TMPDIR=/dev/shm build/tests/bench/storage_bench $(ARGS)

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Provides go-redis and its two dependencies as a GOPATH in .cache/go, and a compiler in .cache/go/tools, for `make verify NAME=clients`.
+# Provides go-redis and its two dependencies as a GOPATH in .cache/go, and a compiler in .cache/go/tools, for `make verify SUITE=applications`.
 # The sources come from Debian sid, because no stable release has version 9. Debian 12's Go is too old for them.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -27,7 +27,9 @@ set(off_path_options $<$<CONFIG:Debug>:-O0> $<$<CONFIG:RelWithDebInfo>:-Og>)
 function(kiwi_library folder)
   cmake_parse_arguments(ARG "OFF_PATH" "" "LIBRARIES" ${ARGN})
   set(name kiwi_${folder})
-  add_library(${name} STATIC)
+  if(NOT TARGET ${name})
+    add_library(${name} STATIC)
+  endif()
   kiwi_add_sources(${name} ${folder})
   target_include_directories(${name} PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
   target_link_libraries(${name} PUBLIC ${ARG_LIBRARIES})
@@ -81,6 +83,10 @@ function(kiwi_embed_files target name)
   file(GENERATE OUTPUT embedded/${name}.inc CONTENT "${rows}")
   target_include_directories(${target} SYSTEM PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/embedded)
 endfunction()
+
+# Ninja starts the units in the order of their targets. These have the longest ones, which must not end the build alone.
+add_library(kiwi_search STATIC)
+add_library(kiwi_request STATIC)
 
 # The libraries, in the order of README.md. Each links only libraries above it.
 kiwi_library(base

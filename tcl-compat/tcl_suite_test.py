@@ -191,6 +191,7 @@ def run_unit(suite, mode, unit, expected, folder, seed):
 
 
 @pytest.mark.timeout(ATTEMPTS_MAX * (UNIT_SECONDS + PROCESS_SECONDS))
+@pytest.mark.smoke
 def test_unit(suite, mode, unit, expected, tmp_path, seed, record_property):
     outputs = []
 

@@ -17,7 +17,7 @@ get_target_property(common_headers kiwi_base PRECOMPILE_HEADERS)
 kiwi_precompile_headers(kiwi_test_main ${common_headers} <gmock/gmock.h>)
 
 # These cases repeat a test with further seeds or with the optional engines. A test with the label `slow` or `consensus`
-# runs in that suite instead of `make test`.
+# runs in that suite instead of `make test-all`, and one with the label `smoke` also in `make test`.
 set(repetitions Seeds/*/2 Seeds/*/3 Seeds/*/4 Seeds/*/5 Seeds/*/6 Seeds/*/7)
 foreach(test All/LogModel All/LogDamage Backends/SnapshotCrash)
   list(APPEND repetitions ${test}.*/rocksdb ${test}.*/leveldb)
@@ -59,6 +59,7 @@ foreach(folder IN LISTS folders)
     endif()
   endif()
 endforeach()
+set_property(TEST unit_base unit_storage unit_raft APPEND PROPERTY LABELS smoke)
 foreach(folder datadir keyspace raft)
   add_test(NAME unit_${folder}_repetitions COMMAND unit_${folder} --gtest_filter=${repetitions})
   set_tests_properties(unit_${folder}_repetitions PROPERTIES LABELS "unit;slow")
@@ -73,3 +74,7 @@ add_subdirectory(integration)
 add_subdirectory(sim/identity)
 add_subdirectory(sim/raft)
 add_subdirectory(sim/shards)
+
+# The programs that `make test` needs.
+add_custom_target(smoke_tests)
+add_dependencies(smoke_tests kiwi-server kiwi-ctl kiwi-sim linearize slow_sync unit_base unit_storage unit_raft)

@@ -56,7 +56,7 @@ class CachedRunner:
         pending = [task for task in tasks if not self._marker(*task).exists()]
         if limit is not None and len(pending) > limit:
             print(f"The next check leaves out the {len(pending) - limit} inputs that changed least recently. "
-                  "`make check NAME=all` checks them.", flush=True)
+                  "`make check-all` checks them.", flush=True)
         with concurrent.futures.ThreadPoolExecutor(self.jobs) as pool:
             return [problem for problem in pool.map(lambda task: self._run_one(*task), pending[:limit]) if problem]
 

@@ -3,6 +3,8 @@ import json
 import re
 import subprocess
 
+import pytest
+
 from check_layers import ROOT
 
 
@@ -16,12 +18,14 @@ def test_every_source_is_compiled_at_o2_with_link_time_optimisation(tmp_path):
         assert any(flag.startswith("-flto") for flag in flags), unit["file"]
 
 
+@pytest.mark.static
 def test_the_chart_and_the_changelog_have_the_version_of_the_programs():
     version = re.search(r"project\(kiwi VERSION (\S+)", (ROOT / "CMakeLists.txt").read_text())[1]
     assert f'version: {version}\nappVersion: "{version}"' in (ROOT / "utils/deploy/helm/kiwi/Chart.yaml").read_text()
     assert re.search(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.M)[1] == version
 
 
+@pytest.mark.static
 def test_each_release_has_golden_files():
     released = re.findall(r"^## (\S+)$", (ROOT / "CHANGELOG.md").read_text(), re.M)
     assert {folder.name for folder in (ROOT / "tests/golden").iterdir()} == {*released[:released.index("0.10.0") + 1]}

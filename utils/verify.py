@@ -143,7 +143,7 @@ def main():
         if step in rows and not os.environ.get(variable):
             print(f"{step} left out {data}; {variable}=FOLDER adds them.")
     if any(result != "passed" for result, _ in rows.values()):
-        sys.exit("`make verify NAME=failed` repeats what has not passed.")
+        sys.exit("`make verify SUITE=failed` repeats what has not passed.")
 
 
 if __name__ == "__main__":

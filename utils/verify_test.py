@@ -44,19 +44,19 @@ def orphan_is_alive(checkout):
 
 
 def test_a_run_continues_after_a_failure_and_a_rerun_repeats_only_that(checkout):
-    done = make("verify", "NAME=one", "SEED=7", folder=checkout)
+    done = make("verify", "SUITE=one", "SEED=7", folder=checkout)
     assert done.returncode != 0 and results(done.stdout) == {"one/broken": "FAILED", "one/sound": "passed"}
     assert (checkout / "seen").read_text() == "one default 7\n" and "left out public data" in done.stdout
     (checkout / "mended").touch()
-    done = make("verify", "NAME=failed", "DATA=.", folder=checkout)
+    done = make("verify", "SUITE=failed", "DATA=.", folder=checkout)
     assert done.returncode == 0 and results(done.stdout) == {"one/broken": "passed"}
     assert "SEED=7" in done.stdout and "left out" not in done.stdout
-    assert "No step has failed" in make("verify", "NAME=failed", folder=checkout).stderr
+    assert "No step has failed" in make("verify", "SUITE=failed", folder=checkout).stderr
 
 
 def test_a_step_of_the_full_depth_is_refused_at_the_default_one(checkout):
-    assert "DEPTH=full adds: one/long" in make("verify", "NAME=one/long", folder=checkout).stderr
-    assert results(make("verify", "NAME=one/long", "DEPTH=full", folder=checkout).stdout) == {"one/long": "passed"}
+    assert "DEPTH=full adds: one/long" in make("verify", "SUITE=one/long", folder=checkout).stderr
+    assert results(make("verify", "SUITE=one/long", "DEPTH=full", folder=checkout).stdout) == {"one/long": "passed"}
 
 
 def test_a_hanging_step_is_stopped_with_its_orphans(checkout):
@@ -90,20 +90,30 @@ def test_the_number_of_jobs_respects_a_processor_quota(tmp_path, files, limited)
     assert int(count) == (1 if limited else int(subprocess.check_output("nproc", env=ENVIRONMENT)))
 
 
-def test_make_lists_at_most_20_targets():
-    assert 0 < len(re.findall(r"^  \w", make().stdout, re.M)) <= 20
+def test_a_former_parameter_is_refused(checkout):
+    done = make("verify", "NAME=one", folder=checkout)
+    assert done.returncode != 0 and "SUITE=" in done.stderr and not results(done.stdout)
 
 
+@pytest.mark.static
+def test_no_suite_is_named_like_a_folder_of_tests():
+    """The folder `fuzz` is the exception, because it has no other members than the suite."""
+    folders = {path.name for path in (ROOT / "tests").glob("**/") if "unit" not in path.relative_to(ROOT).parts}
+    assert folders & set(verify.TABLE["suite"]) == {"fuzz"}
+
+
+@pytest.mark.static
 def test_each_step_is_valid_and_each_suite_has_a_nightly_job():
     for script in verify.steps_at("full").values():
         subprocess.run(["bash", "-nc", verify.TABLE["prelude"] + script], check=True)
     assert f"suite: [{', '.join(verify.TABLE['suite'])}]" in (ROOT / ".github/workflows/nightly.yml").read_text()
 
 
+@pytest.mark.static
 def test_every_mentioned_target_and_suite_exists():
     # A mention is quoted, or is a command on a line of its own.
     mention = re.compile(r"(?:`|^ *(?:RUN |stage .* )?(?=make [\w-]+(?: +[A-Z#].*)?$))"
-                         r"make\s+([a-z][\w-]*)(?:\s+NAME=([\w/-]+))?", re.M)
+                         r"make\s+([a-z][\w-]*)(?:\s+(?:NAME|SUITE)=([\w/-]+))?", re.M)
     files = [path for path in ROOT.glob("*") if path.is_file()]
     for folder in (".ci", ".github", "conf", "deps", "docs", "examples", "src", "tcl-compat", "tests", "utils"):
         files += [path for path in (ROOT / folder).rglob("*") if path.is_file() and path.suffix != ".pyc"]
@@ -114,5 +124,5 @@ def test_every_mentioned_target_and_suite_exists():
     names = {"", "failed", *verify.TABLE["suite"], *verify.steps_at("full")}
 
     def exists(target, name):
-        return name in names if target == "verify" else make("-n", target, f"NAME={name}").returncode == 0
+        return name in names if target == "verify" else not name and make("-n", target).returncode == 0
     assert [f"{path}: {' '.join(words)}" for words, path in found.items() if not exists(*words)] == []

@@ -13,13 +13,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [durability, consensus, sanitizers, commands, limits, slow, clients, fuzz, deploy, kubernetes, endurance]
+        suite: [durability, consensus, sanitizers, compatibility, stress, slow, applications, fuzz, packaging, helm, endurance]
         target: [verify]
         exclude:
-          - suite: kubernetes  # It has its own job, because kind needs the Docker of the runner.
+          - suite: helm  # It has its own job, because kind needs the Docker of the runner.
         include:
-          - {target: check, suite: all}
-          - {target: check, suite: coverage}
+          - {target: check-all, suite: ""}
+          - {target: check-coverage, suite: ""}
     name: ${{ matrix.target }} ${{ matrix.suite }}
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -41,14 +41,14 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make ${{ matrix.target }} NAME=${{ matrix.suite }} DEPTH=full
+      - run: make ${{ matrix.target }} SUITE=${{ matrix.suite }} DEPTH=full
         env:
           LAYOUTS: single=2048 cluster=1024 shards=512  # The default sizes of tests/faults/scale exceed this runner's memory.
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs-${{ matrix.suite }}
+          name: test-logs-${{ matrix.suite || matrix.target }}
           path: build*/test-logs/
 
   kubernetes:
@@ -65,7 +65,7 @@ jobs:
       - uses: helm/kind-action@v1
         with:
           install_only: true
-      - run: make verify NAME=kubernetes DEPTH=full CLUSTER=kind
+      - run: make verify SUITE=helm DEPTH=full CLUSTER=kind
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4

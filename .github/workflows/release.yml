@@ -61,7 +61,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: make docs NAME=site
+      - run: make docs-site
       - uses: actions/upload-pages-artifact@v3
         with:
           path: build/site

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=cache`: measures a replicated cache in failures, and its eviction across nodes.
+"""`make bench-cache`: measures a replicated cache in failures, and its eviction across nodes.
 
 outages   Each node of an empty cache with default options has one client that sends SETs and one that sends GETs.
           The figures are those of the surviving nodes' clients. Healing lasts from the restart, or the end of the

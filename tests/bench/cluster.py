@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=cluster`: three nodes of Kiwi, of etcd, and of redis-server with WAIT, by turns in one run.
+"""`make bench-cluster`: three nodes of Kiwi, of etcd, and of redis-server with WAIT, by turns in one run.
 
 SET throughput and latency at 50 connections, 64-byte values, pipeline 1 and 16; everything is synced
 before it is acknowledged (raft.fsync always; etcd's default; appendfsync always, one master and two

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=listeners`: measures job queues and PUBLISH, with workers and subscribers on all nodes.
+"""`make bench-listeners`: measures job queues and PUBLISH, with workers and subscribers on all nodes.
 
 The queues run on three durable nodes. A round trip of 1 ms is an injected delay on the leader's messages. Producers use
 the leader, and each worker takes one job at a time. The consumer group sends no XACK, so its entries stay pending.

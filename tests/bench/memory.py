@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=memory`: prints the bytes that a key takes in Kiwi and in Valkey, by type, elements and their size.
+"""`make bench-memory`: prints the bytes that a key takes in Kiwi and in Valkey, by type, elements and their size.
 
 A figure is what FLUSHALL takes off `used_memory`. So it includes the key, its place in the table and the allocator's
 rounding, but no buffers. The cost of a database's first key is subtracted. Each shape is measured when it is filled,

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=replication`: measures three nodes under clients that send one request and wait for its reply.
+"""`make bench-replication`: measures three nodes under clients that send one request and wait for its reply.
 
 The peer is a Valkey primary with two replicas. Its SET goes to the primary, with `WAIT 1 0` in the same packet, and its
 GET goes to a replica. Each round starts new clusters, which then take turns row by row. Wake-ups are the voluntary

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=restart`: measures how long Kiwi and Valkey with AOF need to answer after a crash and after a stop.
+"""`make bench-restart`: measures how long Kiwi and Valkey with AOF need to answer after a crash and after a stop.
 
 Each server runs a workload with a sync every second, and is then paused. A copy of its folder stands for the files that
 `kill -9` would leave, so the crash and the orderly stop are measured on the same state. The target for both is Valkey's

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=runtime`: what priorities, elastic pools and figures do and cost, on this machine.
+"""`make bench-runtime`: what priorities, elastic pools and figures do and cost, on this machine.
 
 Parts (--only takes names or prefixes of them):
   priority   High clients at a fixed rate beside a flood of Low ones, with priorities and without, by turns
@@ -375,7 +375,7 @@ def main():
             continue
         text = "\n".join([f"Measured {time.strftime('%Y-%m-%d')}, load average before {load:.1f} "
                           f"(a quiet machine has less than 0.5); "
-                          f"`make bench NAME=runtime ARGS=\"--only {part}\"`.", ""] +
+                          f"`make bench-runtime ARGS=\"--only {part}\"`.", ""] +
                          block)
         print(f"\n== {part} ({time.monotonic() - begin:.0f} s)\n{text}\n", flush=True)
         if not args.quick:

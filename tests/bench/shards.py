@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=shards`: the migration of slots beside Valkey's atomic migration, and the processor time of a write.
+"""`make bench-shards`: the migration of slots beside Valkey's atomic migration, and the processor time of a write.
 
 Every shard has one node. Kiwi syncs each write. Valkey stores nothing, because `appendfsync always` slows its migration
 far more. The systems take turns. The table in docs/performance-details.md is rewritten.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=standby`: measures whether three distant standbys slow down the writes of three voters. Needs root.
+"""`make bench-standby`: measures whether three distant standbys slow down the writes of three voters. Needs root.
 
 The voters and the client share one network namespace, and the standbys share another, behind a delay. Rounds with and
 without standbys alternate on the same cluster. One connection sends SETs to the leader at a fixed rate. The standbys

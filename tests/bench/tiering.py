@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=tiering`: measures a node whose data exceed its memory, beside Kvrocks. Needs root.
+"""`make bench-tiering`: measures a node whose data exceed its memory, beside Kvrocks. Needs root.
 
 Both servers sync each write, and run in equal memory cgroups, which include the page cache. They take turns in each
 round. Kvrocks is filled without syncs to save time. Its block cache gets half of Kiwi's tier-memory, which leaves the

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench NAME=traces TRACES=FOLDER`: replays cache traces through Kiwi and Valkey, and prints their misses.
+"""`make bench-traces TRACES=FOLDER`: replays cache traces through Kiwi and Valkey, and prints their misses.
 
 A trace is a file *.trace.xz with one key of four bytes for each access. An access is a read, and a write after a miss.
 All servers get the same memory for data, beyond what they use when they are empty. They count idle time in seconds, so

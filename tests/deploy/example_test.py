@@ -7,7 +7,7 @@ from testing import paths
 from testing.debian import run
 from testing.first_app import FOLDER, node_environments
 
-pytestmark = pytest.mark.suite("deploy")
+pytestmark = pytest.mark.suite("packaging")
 
 
 def test_compose_gives_the_nodes_the_options_that_the_test_of_the_guide_uses():

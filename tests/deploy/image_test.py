@@ -19,7 +19,7 @@ from testing.resp import ok
 from testing.server import Reference
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("deploy", full=True)
+pytestmark = pytest.mark.suite("packaging", full=True)
 ENGINE = [paths.ROOT / ".cache/compose/bin/docker-compose", "--env-file", os.devnull]
 COMPOSE = [*ENGINE, "--file", paths.ROOT / "utils/deploy/compose/compose.yaml"]
 DROP_IN = pathlib.Path(__file__).with_name("drop_in") / "compose.yaml"
@@ -30,7 +30,7 @@ SECRETS = {name: secrets.token_hex(16) for name in ("CLIENT_PASSWORD", "RAFT_SEC
 
 
 def read_yaml(path):
-    import yaml  # `make test` collects this file without the packages of `make verify NAME=deploy/image DEPTH=full`.
+    import yaml  # `make test` collects this file without the package.
     return yaml.safe_load(path.read_text())
 
 

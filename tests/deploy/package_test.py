@@ -1,4 +1,4 @@
-"""Installs the Debian package in a minimal system, which systemd-nspawn boots (`make verify NAME=deploy/package`)."""
+"""Installs the Debian package in a minimal system under systemd-nspawn (`make verify SUITE=packaging/package`)."""
 import pathlib
 import re
 import shutil
@@ -12,7 +12,7 @@ from testing.debian import child_of, run
 from testing.keys import new_key
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("deploy")
+pytestmark = pytest.mark.suite("packaging")
 SECONDS = 120
 NSPAWN = ("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--link-journal=no", "--console=pipe")
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin", "LANG": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive",

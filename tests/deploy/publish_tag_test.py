@@ -9,7 +9,7 @@ import pytest
 from testing import paths
 from testing.debian import run
 
-pytestmark = pytest.mark.suite("deploy")
+pytestmark = pytest.mark.suite("packaging")
 VERSION = re.search(r"^version: (.*)", (paths.ROOT / "utils/deploy/helm/kiwi/Chart.yaml").read_text(), re.M)[1]
 TAG = f"v{VERSION}"
 ARCHITECTURES = ["amd64", "arm64"]

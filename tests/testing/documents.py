@@ -26,3 +26,13 @@ def steps(text):
             else:
                 found[-1][2].append(line)
     return found
+
+
+def headings(page, *titles):
+    """Returns `titles`, which must be headings of the file `page`.
+
+    Call this at the top level of a module, so that `make check` notices a renamed heading while it collects the tests.
+    """
+    missing = set(titles) - set(re.findall(r"^#+ (.*)$", page.read_text(), re.M))
+    assert not missing, f"{page} has no headings {sorted(missing)}"
+    return titles

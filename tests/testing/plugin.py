@@ -1,6 +1,7 @@
 """The options, fixtures and hooks that all Python tests share. See tests/README.md."""
 import collections
 import contextlib
+import datetime
 import fcntl
 import gc
 import os
@@ -36,7 +37,8 @@ def pytest_addoption(parser):
     add("--build-dir", type=pathlib.Path, default=paths.build_dir, help="the build to test (default: build)")
     add("--seed", type=int, help="the seed of randomized tests (default: derived from each test's name)")
     add("--fail-on-skip", action="store_true", help="treat a skipped test or module as a failure")
-    add("--suite", default=suites.QUICK, help="the suites to run, such as test,slow (default: test, as `make test`)")
+    add("--suite", default=suites.REGULAR, help="the suites to run, such as regular,slow (default: regular)")
+    add("--rotation", type=datetime.date.fromisoformat, help="run only the tenth of the tests that is due on this date")
     add("--depth", choices=["default", "full"], default="default", help="the depth of the suites")
     add("--passed-file", type=pathlib.Path, help="leave out the tests that this file lists, and add those that pass")
     add("--repeat", type=int, default=1, help="run each test this many times; the default seed varies")
@@ -53,7 +55,7 @@ def pytest_addoption(parser):
     add("--keys", type=int, default=100_000, help="the number of keys in the test of an import's pause")
     add("--rate", type=int, default=5000, help="the writes per second in the test of an import's pause")
     add("--public-data", type=pathlib.Path, help="the folder of the public test suites of JSON and search")
-    add("--kubeconfig", type=pathlib.Path, help="the disposable cluster on which the suite kubernetes runs")
+    add("--kubeconfig", type=pathlib.Path, help="the disposable cluster on which the suite helm runs")
     add("--cluster-driver", type=pathlib.Path, help="the script that loads images into it and crashes its nodes")
     add("--registry", default="localhost", help="the registry in the names of those images")
     add("--cells", type=int, default=40, help="the matrix test runs about this many cells under each condition")
@@ -91,14 +93,15 @@ def pytest_collection_modifyitems(config, items):
 
     def is_wanted(item):
         lacks_data = "public_data" in item.fixturenames and not option.public_data
-        return suites.is_selected(item, names) and item.nodeid not in passed and not lacks_data
+        is_due = not option.rotation or suites.is_due(item, option.rotation)
+        return suites.is_selected(item, names) and is_due and item.nodeid not in passed and not lacks_data
 
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
     # Exclusive tests come last, so that the workers drain only once.
     items[:] = sorted(filter(is_wanted, items), key=lambda item: bool(item.get_closest_marker("exclusive")))
     unlimited = option.depth == "full" or option.seconds or option.megabytes
     for item in items:
-        if suites.suite_of(item) != suites.QUICK:
+        if suites.suite_of(item) != suites.REGULAR:
             item.add_marker(pytest.mark.timeout(0 if unlimited else LONG_TEST_SECONDS))
 
 
@@ -135,7 +138,7 @@ def pytest_terminal_summary(terminalreporter, config):
     ended = {report.nodeid: dict(report.user_properties) for reports in terminalreporter.stats.values()
              for report in reports if getattr(report, "when", None) == "teardown"}
     seconds = collections.Counter({test: facts["processor_seconds"] for test, facts in ended.items()})
-    if seconds:
+    if seconds and config.option.dearest:
         terminalreporter.section(f"the dearest tests, of {seconds.total():.0f} processor seconds in all")
     for test, spent in seconds.most_common(config.option.dearest):
         terminalreporter.line(f"{spent:6.1f} s  {test}")

@@ -1,13 +1,15 @@
 """The harness turns a run red for every kind of failure that it promises to notice."""
+import datetime
 import os
 import re
 import subprocess
 import sys
+import types
 from xml.etree import ElementTree
 
 import pytest
 
-from testing import paths
+from testing import paths, suites
 
 PLANTED_FAILURES = '''
 import contextlib, os, threading
@@ -77,10 +79,10 @@ def test_quick(): pass
 def test_slow(): pass
 
 @pytest.mark.slow
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_long(): pass
 
-@pytest.mark.suite("limits", full=True)
+@pytest.mark.suite("stress", full=True)
 def test_full(): pass
 '''
 
@@ -164,15 +166,21 @@ def test_an_exclusive_test_runs_alone(run_pytest):
     assert result.returncode == pytest.ExitCode.OK, result
 
 
-@pytest.mark.parametrize("arguments, expected", [("--suite=test", ["quick"]), ("--suite=slow", ["slow"]),
-                                                 ("--suite=limits", ["long"]),
-                                                 ("--suite=limits --depth=full", ["long", "full"])])
+@pytest.mark.parametrize("arguments, expected", [("--suite=regular", ["quick"]), ("--suite=slow", ["slow"]),
+                                                 ("--suite=stress", ["long"]),
+                                                 ("--suite=stress --depth=full", ["long", "full"])])
 def test_each_test_belongs_to_one_suite(run_pytest, arguments, expected):
     assert re.findall(r"::test_(\w+)", run_pytest(TESTS_OF_SUITES, "--co", "-q", *arguments.split()).stdout) == expected
 
 
+def test_each_test_is_due_once_in_ten_days():
+    tests = [types.SimpleNamespace(nodeid=f"test_one[{number}]") for number in range(100)]
+    days = [[test.nodeid for test in tests if suites.is_due(test, datetime.date(2027, 3, day))] for day in range(5, 15)]
+    assert sorted(sum(days, [])) == sorted(test.nodeid for test in tests) and max(map(len, days)) < 20
+
+
 def test_an_unknown_suite_fails_every_run(run_pytest):
-    result = run_pytest(TESTS_OF_SUITES.replace("limits", "typo"), "--suite=test")
+    result = run_pytest(TESTS_OF_SUITES.replace("stress", "typo"), "--suite=regular")
     assert result.returncode == pytest.ExitCode.USAGE_ERROR and "typo" in result.stderr, result
 
 

@@ -1,4 +1,4 @@
-# The documentation site: `make docs NAME=site`. hooks.py takes the navigation from the tables of docs/README.md.
+# The documentation site: `make docs-site`. hooks.py takes the navigation from the tables of docs/README.md.
 site_name: Kiwi
 site_description: A replicated server for the Redis protocol
 docs_dir: ../../docs

@@ -7,7 +7,7 @@ import manifests
 from helm_release import eventually
 from testing.ctl import refusal, succeeded
 
-pytestmark = pytest.mark.suite("kubernetes", full=True)
+pytestmark = pytest.mark.suite("helm", full=True)
 PENDING = "nodeSelector.machine=none"  # For tests that need no running pods.
 VARIANTS = {
     "bucket": "s3.url=s3://bucket/kiwi,s3.existingSecret=aws,s3.region=eu-west-1",

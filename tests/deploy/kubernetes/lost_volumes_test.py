@@ -4,7 +4,7 @@ import pytest
 from helm_release import ARCHIVE, eventually
 from testing.ctl import succeeded
 
-pytestmark = pytest.mark.suite("kubernetes", full=True)
+pytestmark = pytest.mark.suite("helm", full=True)
 
 
 def test_a_single_node_that_has_lost_its_volume_waits_for_a_recovery(release):

@@ -9,7 +9,7 @@ import pytest
 from helm_release import KINDS, SECONDS, eventually
 from testing.resp import as_dict, ok
 
-pytestmark = [pytest.mark.suite("kubernetes", full=True), pytest.mark.exclusive]
+pytestmark = [pytest.mark.suite("helm", full=True), pytest.mark.exclusive]
 
 
 def install_both(new_release, values):

@@ -6,7 +6,7 @@ import pytest
 from helm_release import ARCHIVE, KINDS, SECONDS, eventually
 from testing.ctl import refusal, succeeded
 
-pytestmark = pytest.mark.suite("kubernetes", full=True)
+pytestmark = pytest.mark.suite("helm", full=True)
 both_kinds = pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 
 

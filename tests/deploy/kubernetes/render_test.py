@@ -11,7 +11,7 @@ from manifests import CHART
 from testing import paths
 from testing.ctl import succeeded
 
-with_helm = pytest.mark.suite("deploy", full=True)
+with_helm = pytest.mark.suite("packaging", full=True)
 ON = {"enabled": True}
 EVERYTHING = {"shards": 2, **{name: {"existingSecret": name} for name in ("users", "tls", "encryption")},
               **dict.fromkeys(("backup", "archive", "serviceMonitor", "networkPolicy", "prometheusRule", "dashboards"),
@@ -64,18 +64,19 @@ def claim_of(stateful_set):
     return stateful_set["spec"]["volumeClaimTemplates"][0]["spec"]
 
 
+@pytest.mark.static
 def test_the_generated_files_are_current():
     text = manifests.FILE.read_text()
     body = text[text.index("---"):]
     copies = {path.name: path.read_text() for path in manifests.GENERATED.iterdir()}
-    assert text == manifests.header(body) + body and copies == manifests.copies(), "run `make docs NAME=manifests`"
+    assert text == manifests.header(body) + body and copies == manifests.copies(), "run `make docs-manifests`"
 
 
 @with_helm
 def test_the_chart_passes_lint_and_renders_the_manifests():
     for values in ({}, {"replicas": 1}, EVERYTHING, {"cache": True, "shards": 2}):
         succeeded(helm("lint", "--strict", CHART, values=values))
-    assert manifests.FILE.read_text() == manifests.render(), "run `make docs NAME=manifests`"
+    assert manifests.FILE.read_text() == manifests.render(), "run `make docs-manifests`"
 
 
 @with_helm

@@ -5,7 +5,7 @@ from helm_release import eventually
 from testing.ctl import refusal, succeeded
 from testing.resp import as_dict
 
-pytestmark = pytest.mark.suite("kubernetes", full=True)
+pytestmark = pytest.mark.suite("helm", full=True)
 QUICK_BALANCER = "config.shard\\.rest-ms=500"
 
 

@@ -5,7 +5,7 @@ import pytest
 
 import workload
 from runs import CACHE, LOSSLESS, ONE_AT_A_TIME, Run, ShardedRun, chosen_faults
-from testing.suites import by_depth
+from testing.suites import by_depth, slow, smoke
 
 
 def allow_emptying(run):
@@ -31,10 +31,9 @@ def test_a_cache_is_linearizable_with_one_node_down_at_a_time(tmp_path, seed):
     Run(tmp_path, seed, nodes=3, faults=ONE_AT_A_TIME, options=CACHE).check(seconds=30)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("nodes", [3, 5])
-def test_a_cache_returns_from_quorum_losses_and_is_never_stale(tmp_path, seed, nodes):
-    allow_emptying(Run(tmp_path, seed, nodes, faults=["kill-majority"], options=CACHE)).check(seconds=25)
+@pytest.mark.parametrize("nodes, seconds", [smoke(3, 1), slow(3, 25), slow(5, 25)])
+def test_a_cache_returns_from_quorum_losses_and_is_never_stale(tmp_path, seed, nodes, seconds):
+    allow_emptying(Run(tmp_path, seed, nodes, faults=["kill-majority"], options=CACHE)).check(seconds)
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ import pytest
 from runs import chosen_faults, start_under_nemesis
 from testing.events import add_rule, events_in
 from testing.resp import RespError, ok
-from testing.suites import by_depth
+from testing.suites import by_depth, slow, smoke
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -108,10 +108,9 @@ class EventsRun:
         assert not self.mover or "success" in self.mover.states.values()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("shards, nodes", [(1, 3), (2, 3)])
-def test_each_event_is_there_once(seed, shards, nodes):
-    EventsRun(seed, shards, nodes).check(seconds=15)
+@pytest.mark.parametrize("shards, nodes, seconds", [smoke(1, 3, 1), slow(1, 3, 15), slow(2, 3, 15)])
+def test_each_event_is_there_once(seed, shards, nodes, seconds):
+    EventsRun(seed, shards, nodes).check(seconds)
 
 
 @pytest.mark.slow

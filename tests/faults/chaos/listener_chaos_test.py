@@ -12,13 +12,14 @@ from listener_workload import OPTIONS, ROLES, Appender, Producer, list_groups, q
 from nemesis import FAULTS, ONLY_IF_NAMED
 from runs import CACHE, LOSSLESS, PROCESSES, Run, ShardedRun, chosen_faults
 from testing.server import SHORT_LOG
-from testing.suites import by_depth
+from testing.suites import by_depth, smoke
 from testing.wait import wait_until
 
 KEEPS_A_CACHE = [*LOSSLESS, "snapshot", "resize"]
 CACHE_FAULTS = [*KEEPS_A_CACHE, "kill-majority"]
 DURABLE_FAULTS = [*(name for name in FAULTS if name not in ONLY_IF_NAMED), "snapshot", "resize"]
 POPS = {"BLPOP", "BRPOP", "BLMPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX", "BZMPOP", "XREADGROUP"}
+COVERING_SECONDS = 60  # A shorter run may miss one of the pops, or of the other checks.
 
 
 class WithListeners:
@@ -63,7 +64,9 @@ class WithListeners:
               f"{sum(pop.outcome == 'unknown' for pop in history['pop'])} pops are unknown")
         if violations := listener_checks.report(history):
             pytest.fail(violations, pytrace=False)
-        assert all(counts.values()) and set(delivered) == POPS, "a check had nothing to judge"
+        assert delivered and counts["received"], "the run had nothing to judge"
+        if self.ran >= COVERING_SECONDS:
+            assert all(counts.values()) and set(delivered) == POPS, "a check had nothing to judge"
 
 
 class ListenerRun(WithListeners, Run):
@@ -74,11 +77,12 @@ class ShardedListenerRun(WithListeners, ShardedRun):
     pass
 
 
-@pytest.mark.suite("consensus")
-@pytest.mark.parametrize("layout", ["durable", "cache", "shards"])
-def test_listeners_lose_nothing(tmp_path, seed, pytestconfig, layout):
+@pytest.mark.parametrize("layout, seconds", [
+    smoke("durable", 1), *(pytest.param(layout, by_depth(60, 600), id=layout, marks=pytest.mark.suite("consensus"))
+                           for layout in ("durable", "cache", "shards"))])
+def test_listeners_lose_nothing(tmp_path, seed, pytestconfig, layout, seconds):
     option = pytestconfig.option
-    seconds = option.seconds or by_depth(60, 600)
+    seconds = option.seconds or seconds
     chosen = chosen_faults(option)
     options = OPTIONS | (CACHE | SHORT_LOG if layout == "cache" else {}) | chosen["options"]
     faults = chosen["faults"] or (CACHE_FAULTS if options.get("storage.backend") == "memory" else DURABLE_FAULTS)

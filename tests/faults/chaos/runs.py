@@ -28,7 +28,7 @@ PROCESSES = 4
 MOST_NODES = 32
 # On a busy machine every holder is slow, and its back-off grows to 30 times this value.
 LEASES = {"raft.follower-leases": "yes", "raft.lease-backoff-ms": 2}
-OVERTIME_SECONDS = 120  # A run with leases lasts up to this much longer, until each fault has struck one.
+OVERTIME_SECONDS = 120  # A run lasts up to this much longer, until it has covered what it must.
 SKEW_MS = 100  # The limit for shards.
 CACHE = {"storage.backend": "memory", "fault.file-layer": "no"}
 ONE_AT_A_TIME = ["kill-one", "pause", "halves", "isolated-leader", "one-way", "transfer"]
@@ -113,7 +113,7 @@ class Run:
                        lambda: len(list(self.folder.glob("history.*"))) >= PROCESSES * self.clients_per_process)
             end = time.monotonic() + seconds
             with self.strikes.renewer if self.strikes else contextlib.nullcontext():
-                while time.monotonic() < end + (OVERTIME_SECONDS if self.strikes and self.strikes.missing() else 0):
+                while time.monotonic() < end + (OVERTIME_SECONDS if self.lacks_coverage() else 0):
                     self.nemesis.round(self.log)
             time.sleep(1)  # The history ends with a second without faults.
         finally:
@@ -123,6 +123,9 @@ class Run:
                 client.join(30)
                 client.kill()
         assert [client.exitcode for client in clients] == [0] * len(clients), "a client failed or hangs"
+
+    def lacks_coverage(self):
+        return self.strikes and self.strikes.missing()
 
     def read_back(self):
         workload.read_back(self.cluster.servers, workload.all_keys(self.ran), self.folder / "history.final")
@@ -248,6 +251,9 @@ class ShardedRun(Run):
 
     def servers(self):
         return self.shards.servers
+
+    def lacks_coverage(self):
+        return super().lacks_coverage() or "success" not in self.mover.states.copy().values()
 
     def check(self, seconds):
         print(f"histories and data folders stay in {self.folder} after a failure")

@@ -13,7 +13,7 @@ import pytest
 
 from runs import chosen_faults, start_under_nemesis
 from testing.resp import RespError, ok, pairs
-from testing.suites import by_depth
+from testing.suites import by_depth, slow, smoke
 from testing.wait import join_all, wait_until
 
 pytestmark = pytest.mark.probed
@@ -159,10 +159,9 @@ class SearchRun:
         assert not self.mover or "success" in self.mover.states.values()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("shards, nodes", [(1, 1), (1, 3), (2, 3)])
-def test_every_query_finds_each_token_once(seed, shards, nodes):
-    SearchRun(seed, shards, nodes).check_under_faults(seconds=15)
+@pytest.mark.parametrize("shards, nodes, seconds", [smoke(1, 3, 1), slow(1, 1, 15), slow(1, 3, 15), slow(2, 3, 15)])
+def test_every_query_finds_each_token_once(seed, shards, nodes, seconds):
+    SearchRun(seed, shards, nodes).check_under_faults(seconds)
 
 
 @pytest.mark.slow

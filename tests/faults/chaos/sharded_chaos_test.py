@@ -2,14 +2,14 @@
 import pytest
 
 from runs import ShardedRun, chosen_faults
-from testing.suites import by_depth
+from testing.suites import by_depth, slow, smoke
 
 pytestmark = pytest.mark.probed
 
 
-@pytest.mark.slow
-def test_shards_are_linearizable_while_slots_migrate(tmp_path, seed):
-    ShardedRun(tmp_path, seed, shards=2, nodes=3).check(seconds=20)
+@pytest.mark.parametrize("nodes, seconds", [smoke(1, 1), slow(3, 20)])
+def test_shards_are_linearizable_while_slots_migrate(tmp_path, seed, nodes, seconds):
+    ShardedRun(tmp_path, seed, shards=2, nodes=nodes).check(seconds)
 
 
 @pytest.mark.suite("consensus")

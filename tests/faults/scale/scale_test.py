@@ -1,4 +1,4 @@
-"""Keeps `make verify NAME=endurance/scale DEPTH=full` working, with a few megabytes."""
+"""Keeps `make verify SUITE=endurance/scale DEPTH=full` working, with a few megabytes."""
 import contextlib
 import os
 import pathlib

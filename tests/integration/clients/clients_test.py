@@ -28,7 +28,7 @@ from testing.wait import wait_until
 HERE = pathlib.Path(__file__).resolve().parent
 
 ANSWER_SECONDS = 90
-REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make verify NAME=clients` installs it.
+REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make verify SUITE=applications` installs it.
 RECIPES = paths.ROOT / "docs" / "guides" / "recipes.md"
 
 
@@ -37,7 +37,7 @@ class Program:
     script: str
     library: str
     mode: str  # see connections.js
-    quick: bool = False  # Also runs outside `make verify NAME=clients`.
+    quick: bool = False  # Also runs outside `make verify SUITE=applications`.
     waits_for_node: bool = False  # Stays with a killed master until it returns.
     tls: bool = False
 
@@ -173,11 +173,12 @@ def check_program(request, program, nodes, rounds):
 
 
 @pytest.mark.parametrize("name", slow_except("redis-py-sentinel", [name for name in PROGRAMS if PROGRAMS[name].quick]))
+@pytest.mark.smoke
 def test_a_program_survives_a_failover(request, name):
     check_program(request, PROGRAMS[name], nodes=3, rounds=1)
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @pytest.mark.parametrize("script, library", BALANCED)
 def test_a_program_survives_behind_a_load_balancer(start_cluster, node_modules, pytestconfig, script, library):
     """Each node in turn becomes the leader and is killed or stopped, so every connection sees both events."""
@@ -206,7 +207,7 @@ def test_the_json_calls_of_node_redis_work(node, node_modules, library, protocol
                    env={**os.environ, "NODE_PATH": str(node_modules)}, timeout=ANSWER_SECONDS)
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_the_validation_suite_of_langgraph_passes_through_a_leader_crash(start_cluster, node_modules, tmp_path):
     cluster = start_cluster()  # With the long election timeout of STEADY, reads would give up before it has passed.
     # ES modules find their packages only in a parent folder.
@@ -243,13 +244,13 @@ def run_recipe(cluster, title, rights, interpreter, prelude="", **options):
     return before, run()
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_the_recipe_for_langgraph_continues_its_thread_after_a_crash(cluster, node_modules):
     assert run_recipe(cluster, "LangGraph", MORE_RIGHTS["langgraph.js"], ["node", "--input-type=module", "-e"],
                       cwd=node_modules.parent) == ("turn 1\n", "turn 2\n")
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @pytest.mark.parametrize("protocol", ["2", "3"])
 @pytest.mark.parametrize("program, script", [(REDISVL_PYTHON, "search_methods.py"), ("node", "search_methods.js")],
                          ids=["redis-py", "node-redis"])
@@ -259,7 +260,7 @@ def test_each_search_method_works_or_is_refused(cluster, node_modules, program, 
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_the_recipe_for_a_semantic_cache_asks_the_model_once(cluster):
     prelude = "from redis_vl import embed\ndef ask_model(prompt): print('asked'); return 'Paris'\n"
     assert run_recipe(cluster, "A semantic cache", (), [REDISVL_PYTHON, "-c"], prelude,
@@ -277,7 +278,7 @@ def test_bullmq_loses_no_job_beside_a_full_cache(start_cluster, node_modules, no
         script.finish()
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_bullmq_loses_nothing_in_a_protected_database(start_cluster, node_modules):
     cluster = start_cluster(leader_changes.OPTIONS | {"maxmemory": "6mb", "maxmemory-policy": "allkeys-lru",
                                                       "maxmemory-evict-databases": 1})
@@ -328,7 +329,7 @@ class ClusterCli:
 
 
 @pytest.mark.parametrize("nodes", [pytest.param(1, marks=pytest.mark.slow),
-                                   pytest.param(3, marks=pytest.mark.suite("clients"))])
+                                   pytest.param(3, marks=pytest.mark.suite("applications"))])
 def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, node_modules, nodes):
     shards = start_shards(1, nodes, args=STEADY if nodes > 1 else {})
     ports = [shards.leader(0).port]
@@ -355,7 +356,7 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
         assert not any([script.finish() for script in scripts])
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @pytest.mark.parametrize("name", ["redisvl", "langchain", "redis-om"])
 def test_a_program_searches_all_shards(start_shards, node_modules, name):
     shards = start_shards(3)
@@ -370,7 +371,7 @@ each_cluster_client = pytest.mark.parametrize("script, library", [
     ("go_redis.go", "go-redis")])
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @each_cluster_client
 def test_default_settings_see_no_error_in_planned_changes(start_shards, node_modules, script, library):
     shards = start_shards(3, 3, args=STEADY)
@@ -408,7 +409,7 @@ def valkey_cluster():
         yield servers
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @each_cluster_client
 def test_a_leader_crash_loses_nothing_and_is_compared_with_valkey(start_shards, node_modules, script, library):
     def crash(name, servers, victim, heirs):
@@ -459,14 +460,14 @@ def test_an_example_of_once_counts_once_although_its_library_sends_twice(request
     assert printed.strip() == node.command("GET", "{acct7}:balance") == b"50"
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 @pytest.mark.parametrize("nodes", [1, 3], ids=["standalone", "replicated"])
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_program_survives_kills_and_restarts(request, name, nodes):
     check_program(request, PROGRAMS[name], nodes, request.config.option.rounds)
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_redis_exporter_reads_every_node(cluster):
     port = free_port()
 

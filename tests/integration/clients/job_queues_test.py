@@ -23,7 +23,7 @@ from testing.resp import as_dict
 from testing.server import Reference, start_redis_sentinel
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("clients")
+pytestmark = pytest.mark.suite("applications")
 
 HERE = pathlib.Path(__file__).resolve().parent
 PYTHON = ["/usr/bin/python3", "-B", HERE / "jobs.py"]

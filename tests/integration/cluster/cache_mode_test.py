@@ -54,6 +54,7 @@ def test_a_single_node_logs_no_values_and_writes_no_files(start_node, tmp_path):
     assert node.start().command("DBSIZE") == 0
 
 
+@pytest.mark.smoke
 def test_a_cluster_keeps_only_a_tail_of_its_log(start_cluster):
     cluster = start_cluster(STEADY | CACHE | {"raft.log-cache-bytes": MB, "raft.checkpoint-bytes": "64kb"})
     leader, followers = cluster.leader(), cluster.followers()

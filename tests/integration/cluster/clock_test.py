@@ -7,6 +7,7 @@ from testing.cluster import STEADY, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.leader_changes import depose
 from testing.resp import RespError, encode, ok
+from testing.suites import slow, smoke
 from testing.wait import wait_until
 
 DAY_MS = 86_400_000
@@ -136,8 +137,8 @@ def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
         assert client.command("PTTL", "lives") > 0.4 * DAY_MS
 
 
-@pytest.mark.slow
-def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
+@pytest.mark.parametrize("changes", [smoke(3), slow(50)])
+def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance, changes):
     """No entry advances the time before the reads, so they trigger the deletion, possibly under the next leader.
 
     A node's estimate of the time may lag, so a read may still find a key. But once it was gone, no node may show it.
@@ -165,9 +166,9 @@ def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
             admin.read()
             wait_until("all keys are gone", lambda: admin.command("EXISTS", *keys) == 0)
         rounds += bool(gone)
-        return rounds == 50
+        return rounds == changes
 
-    wait_until("keys have expired during 50 requests for a change", enough_keys_expired, seconds=500)
+    wait_until(f"keys have expired during {changes} requests for a change", enough_keys_expired, seconds=500)
 
 
 def test_a_node_that_leads_just_after_its_start_continues_the_replicated_clock(start_cluster):

@@ -37,6 +37,7 @@ def slots_master(client):
     return slots[0][2][1], len(slots[0]) - 3
 
 
+@pytest.mark.smoke
 def test_followers_redirect(cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     moved = f"MOVED {SLOT_OF_A} 127.0.0.1:{leader.port}"

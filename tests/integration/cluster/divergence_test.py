@@ -44,6 +44,7 @@ def wait_healthy(cluster):
     wait_until("the checksums are equal", lambda: len({node.status()["checksum"] for node in cluster.servers}) == 1)
 
 
+@pytest.mark.smoke
 def test_a_diverged_follower_stops_serving_until_it_is_repaired(start_cluster, tmp_path):
     cluster = start_cluster(QUICK | STEADY)
     leader, follower = cluster.leader(), cluster.followers()[0]

@@ -26,6 +26,7 @@ def cluster(start_cluster):
     wait_equal(cluster.servers)
 
 
+@pytest.mark.smoke
 def test_every_node_accepts_writes(cluster):
     """In a cluster formed by initial-members, a write through any node reaches all nodes."""
     for node in cluster.servers:
@@ -35,6 +36,7 @@ def test_every_node_accepts_writes(cluster):
             assert node.command("GET", f"through{other}") == str(other).encode()
 
 
+@pytest.mark.smoke
 def test_a_killed_leader_loses_no_write(cluster):
     """After kill -9 of the leader, another node soon serves all acknowledged writes."""
     leader = cluster.leader()
@@ -64,6 +66,7 @@ def test_a_stopping_leader_hands_over(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.smoke
 def test_leadership_moves_on_request(cluster):
     leader = cluster.leader()
     follower = cluster.followers()[0]
@@ -74,6 +77,7 @@ def test_leadership_moves_on_request(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.smoke
 def test_nodes_come_and_go(cluster):
     """A fourth node joins through a follower, gets a snapshot and votes. Then a node is removed permanently."""
     leader = cluster.leader()

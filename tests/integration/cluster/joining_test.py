@@ -101,6 +101,7 @@ def test_a_node_with_data_joins_no_other_cluster():
     assert list(other.members()) == [1]
 
 
+@pytest.mark.smoke
 def test_a_join_is_stored_before_it_is_acknowledged():
     first = lone(FAULTS)
     ok(first.command("SET", "a", "theirs"))

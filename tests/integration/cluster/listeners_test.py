@@ -77,6 +77,7 @@ def assert_closed(client):
             client.read()
 
 
+@pytest.mark.smoke
 def test_frozen_follower_loses_no_job(forgetful_nodes):
     leader, follower, _ = forgetful_nodes
     workers = block(follower, "BLPOP", "jobs", 0, count=20)
@@ -137,6 +138,7 @@ def test_transaction_publishes_though_its_node_dies(nodes):
     assert messages(subscriber, leader) == [b"stored"]
 
 
+@pytest.mark.smoke
 def test_subscribers_see_one_order(nodes):
     subscribers, publishers = [subscribe(node) for node in nodes], [node.client() for node in nodes]
     sent = []

@@ -115,6 +115,7 @@ def test_the_only_voter_beside_a_learner_restarts():
         check(cluster)
 
 
+@pytest.mark.smoke
 def test_a_promotion_that_would_lose_the_majority_is_refused():
     """Promoting an absent learner beside a single voter would cause permanent quorum loss."""
     cluster = grown(1)

@@ -105,6 +105,7 @@ def for_key(key, lines):
     return [line.replace("{}", key).split() for line in lines]
 
 
+@pytest.mark.smoke
 def test_a_holder_sees_every_acknowledged_write(start_cluster):
     """Each pipeline begins with an unmarked key, whose local read must not vouch for the reads after it."""
     cluster = start_cluster(CACHE)

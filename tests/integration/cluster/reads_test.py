@@ -48,6 +48,7 @@ def heal(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.smoke
 def test_each_connection_has_its_own_consistency_level(cluster):
     """The option applies to connections that have not chosen a level. RESET returns to it."""
     node = followers(cluster)[1][0]

@@ -20,6 +20,7 @@ def address(server):
     return [b"127.0.0.1", str(server.port).encode()]
 
 
+@pytest.mark.smoke
 def test_every_node_names_the_leader(cluster):
     leader = cluster.leader()
     for server in cluster.servers:

@@ -68,6 +68,7 @@ def test_a_snapshot_does_not_double_the_memory(cluster):
 
 
 @pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
+@pytest.mark.smoke
 def test_stale_reads_see_the_old_data_or_the_new(start_cluster, engine):
     keys = 1000
     # One worker must suffice for the load and for the reads that wait for it.

@@ -46,6 +46,7 @@ def refused(reply):
 
 @pytest.mark.parametrize("revocation", [("DELUSER", "app"), ("SETUSER", "app", "resetkeys", "~app:*", "-@admin")],
                          ids=["deleted", "restricted"])
+@pytest.mark.smoke
 def test_a_revocation_reaches_every_context_on_a_lagging_follower(cluster, node, revocation):
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(leader.command("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all"))

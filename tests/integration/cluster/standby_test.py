@@ -9,12 +9,16 @@ import pytest
 from testing import paths
 from testing.cluster import Cluster, create, wait_condition, wait_state
 from testing.ctl import ctl, recover, refusal
+from testing.documents import headings
 from testing.resp import ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.shards import raft_address
 from testing.wait import wait_until
 
-GUIDE = Page((paths.ROOT / "docs" / "guides" / "standby.md").read_text())
+PAGE = paths.ROOT / "docs" / "guides" / "standby.md"
+GUIDE = Page(PAGE.read_text())
+SET_UP, PLANNED_SWITCH, DISASTER, FAILBACK = headings(
+    PAGE, "Set up", "Planned switch", "Disaster", "Bring the old region back")
 
 
 def start_standby(cluster, contact):
@@ -46,7 +50,7 @@ def machines(tmp_path):
         machines.start(node)
         file = tmp_path / str(node + 3) / "etc/kiwi/kiwi.conf"
         file.write_text(re.sub(r"standby = no\n.*\n", GUIDE.conf, file.read_text()))
-    follow_section(machines, "Set up")
+    follow_section(machines, SET_UP)
     await_parts(region(machines, 4), "learner")
     return machines
 
@@ -55,6 +59,7 @@ def region(machines, first):
     return [machines.servers[node] for node in range(first, first + 3)]
 
 
+@pytest.mark.smoke
 def test_the_planned_switch_loses_nothing(machines, chance):
     done, acknowledged = threading.Event(), set()
 
@@ -66,7 +71,7 @@ def test_the_planned_switch_loses_nothing(machines, chance):
     with concurrent.futures.ThreadPoolExecutor() as pool:
         writer = pool.submit(write)
         try:
-            follow_section(machines, "Planned switch")
+            follow_section(machines, PLANNED_SWITCH)
         finally:
             done.set()
         writer.result()
@@ -82,8 +87,8 @@ def test_the_standbys_continue_after_a_disaster(machines):
         assert client.command("WAIT", 3, 0) >= 3
     for node in region(machines, 1):
         node.kill()
-    follow_section(machines, "Disaster")
-    follow_section(machines, "Bring the old region back")
+    follow_section(machines, DISASTER)
+    follow_section(machines, FAILBACK)
     await_parts(region(machines, 4), "voter")
     wait_until("an old node serves again", lambda: machines.servers[1].ask("GET", "key") == b"kept")
 

@@ -13,12 +13,16 @@ import pytest
 from testing import certificates, paths
 from testing.cluster import STEADY, Cluster, wait_equal, wait_state
 from testing.ctl import ctl, refusal, succeeded
+from testing.documents import headings
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import Client, as_dict, info, ok
 from testing.server import Server
 from testing.suites import slow_except
 from testing.wait import wait_until
+
+GUIDE = paths.ROOT / "docs" / "guides" / "tls.md"
+TURN_ON, = headings(GUIDE, "Turn TLS on in a running cluster")
 
 
 class Recorder(Relay):
@@ -64,6 +68,7 @@ def test_a_recording_shows_data_only_without_tls(tls):
         assert (b"Value-c71d" in b"".join(links[newcomer.id].seen)) != tls
 
 
+@pytest.mark.smoke
 def test_each_client_is_sent_to_a_port_of_its_kind():
     cluster = Cluster(STEADY | certificates.node().server_args() | {"cluster-enabled": "yes"}, tls=False)
     for node in cluster.servers:
@@ -275,7 +280,7 @@ def test_a_thousand_stalled_handshakes_cause_no_election(start_cluster):
 
 
 def test_a_running_cluster_turns_tls_on_as_the_guide_says(start_cluster):
-    guide = (paths.ROOT / "docs" / "guides" / "tls.md").read_text().split("## Turn TLS on in a running cluster")[1]
+    guide = GUIDE.read_text().split("# " + TURN_ON)[1]
     files = re.findall(r"```ini\n(.*?)```", guide, re.S)
     first, last = (dict(re.findall(r"^(\S+) = (.*)$", text, re.M)) for text in files)
     commands = [shlex.split(line) for line in re.findall(r"`(CONFIG SET .*?)`", guide)]

@@ -4,10 +4,12 @@ import shutil
 import signal
 import subprocess
 
+import pytest
+
 from testing import paths
 from testing.cluster import STEADY, Cluster, wait_equal, wait_state
 from testing.ctl import ctl, ctl_command, succeeded, try_recover
-from testing.documents import pattern
+from testing.documents import headings, pattern
 from testing.mixed_load import MixedLoad
 from testing.resp import RespError, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
@@ -17,6 +19,8 @@ from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, feature_level, next_build,
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
+PREPARE, UPGRADE, ROLL_BACK, FINALIZE, BLUE_GREEN = headings(
+    GUIDE, "Prepare", "Rolling upgrade", "Roll back", "Finalize the upgrade", "Blue-green upgrade")
 
 
 def steps_of(section):
@@ -82,16 +86,16 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
     servers = list(machines.servers.values())
     for server in servers:
         server.wait_ready()
-    builds = {"Prepare": paths.kiwi_server(), "Rolling upgrade": next_build(), "Roll back": paths.kiwi_server()}
+    builds = {PREPARE: paths.kiwi_server(), UPGRADE: next_build(), ROLL_BACK: paths.kiwi_server()}
     with MixedLoad(servers, seed) as load:
-        for section in ("Prepare", "Rolling upgrade", "Roll back", "Rolling upgrade", "Finalize the upgrade"):
+        for section in (PREPARE, UPGRADE, ROLL_BACK, UPGRADE, FINALIZE):
             for server in servers:
                 server.binary = builds.get(section, server.binary)
-            for machine in [1] if section == "Prepare" else machines.servers:
+            for machine in [1] if section == PREPARE else machines.servers:
                 for _, _, command, shown in steps_of(section):
                     follow(machines, section, machine, command, shown)
                 load.await_progress()
-            if section == "Rolling upgrade":
+            if section == UPGRADE:
                 for server in servers:
                     assert_not_yet(server)
                 assert servers[0].command("RAFT.CHECKPOINT") == "OK", "the older build must load this checkpoint"
@@ -101,7 +105,7 @@ def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
 
 def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
     blue, green = start_cluster(STEADY), start_cluster(STEADY, binary=next_build())
-    ((_, _, command, shown),) = steps_of("Blue-green upgrade")
+    ((_, _, command, shown),) = steps_of(BLUE_GREEN)
     words = command.replace("10.0.0.1:6379", f"127.0.0.1:{blue.followers()[0].port}").split()[1:]
     assert blue.leader().command("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*") == "OK"
     with MixedLoad(blue.servers, seed) as load:
@@ -187,6 +191,7 @@ def test_new_nodes_start_at_the_level_of_their_build(node, start_cluster):
         assert feature_level(server) == supported_level(server) == LEVEL + 1
 
 
+@pytest.mark.smoke
 def test_a_level_below_the_lowest_is_refused():
     assert f"a level of at least {BASE_LEVEL}" in Server({HOLD: BASE_LEVEL - 1}).refused_start()
 

@@ -13,6 +13,8 @@ from testing.resp import error_of, pairs
 from testing.server import ConfiguredServer, Server
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 PASSWORD = "kiwi-Secret-31415"
 HASH = hashlib.sha256(PASSWORD.encode()).hexdigest()
 

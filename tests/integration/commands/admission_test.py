@@ -13,6 +13,8 @@ from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, unanswered
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 VALUE = "x" * 1000
 
 

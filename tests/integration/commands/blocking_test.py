@@ -11,6 +11,8 @@ from testing.resp import RespError, encode, info, ok
 from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def blocked(server):
     return int(info(server, "clients")["blocked_clients"])

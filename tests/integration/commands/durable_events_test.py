@@ -15,6 +15,8 @@ from testing.replication import follow
 from testing.resp import as_dict, error_of, info, ok, pairs
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def test_the_stream_has_the_notifications_of_random_commands(start_cluster, start_reference, seed):
     """keyspace_events_test.py compares the notifications with those of Valkey."""

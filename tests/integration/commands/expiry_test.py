@@ -7,6 +7,8 @@ from testing.resp import RespError, info
 from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture(params=["always", "everysec"])
 def client(request, start_node):

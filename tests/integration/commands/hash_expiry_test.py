@@ -1,9 +1,13 @@
 """Fields of hashes expire on all nodes. The expected events and replicated commands are those of Valkey 9.1."""
 import socket
 
+import pytest
+
 from testing.cluster import wait_equal
 from testing.resp import Client, info, ok
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.smoke
 
 FAR = 4102444800000  # In the year 2100.
 

@@ -2,8 +2,12 @@
 import contextlib
 import socket
 
+import pytest
+
 from testing.resp import Client, as_dict, encode, error_of, info, ok
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.smoke
 
 
 def client_info(client):

@@ -8,9 +8,11 @@ from testing.shards import await_migration, key_slot, migrate_command
 from testing.suites import by_depth
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 KEYS = [f"{{t}}{i}" for i in range(12)]
 short_and_long = pytest.mark.parametrize(
-    "rounds", [2, pytest.param(by_depth(20, 100), marks=pytest.mark.suite("commands"))])
+    "rounds", [2, pytest.param(by_depth(20, 100), marks=pytest.mark.suite("compatibility"))])
 
 
 def check(server, model, count):

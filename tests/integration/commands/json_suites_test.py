@@ -1,4 +1,4 @@
-"""`make verify NAME=commands SUITES=FOLDER`: runs the public suites of JSON texts and of JSONPath.
+"""`make verify SUITE=compatibility PUBLIC_DATA=FOLDER`: runs the public suites of JSON texts and of JSONPath.
 
 The folder holds json-parsing.tar.gz, the test files of https://github.com/nst/JSONTestSuite, and jsonpath-cts.json, the
 file cts.json of https://github.com/jsonpath-standard/jsonpath-compliance-test-suite.
@@ -13,7 +13,7 @@ import pytest
 
 from testing.resp import RespError, ok
 
-pytestmark = pytest.mark.suite("commands")
+pytestmark = pytest.mark.suite("compatibility")
 
 # RFC 8259 leaves the texts "i_" to the parser. Kiwi refuses all but these, which underflow to zero
 ACCEPTED = {"i_number_double_huge_neg_exp", "i_number_real_underflow"}

@@ -11,6 +11,8 @@ from testing.ctl import ctl, succeeded
 from testing.resp import as_dict, encode, error_of, ok
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 MB = 1 << 20
 DOCUMENT = '{"n":1,"d":2.5,"s":"é","t":true,"z":null,"a":[1,2.0,"x",[3]],"o":{"n":2,"a":[]}}'
 NO_KEY = "-ERR could not perform this operation on a key that doesn't exist"

@@ -1,8 +1,12 @@
 """notify-keyspace-events: the events that redis-server raises for the same commands, on every node."""
 import time
 
+import pytest
+
 from testing.resp import RespError
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.smoke
 
 COMMANDS = """
 SET s 1 | SET s 1 EX 100 | SET s 2 KEEPTTL | SETEX s 10 v | PSETEX s 10000 v | SETNX n 1 | SETNX n 1

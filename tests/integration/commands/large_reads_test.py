@@ -14,6 +14,8 @@ from testing.server import FIXED_POOLS
 from testing.suites import slow_except
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 KEYS = 10_000
 FIELDS = 10_000
 LARGE = bytes(range(256)) * (3 << 12)  # 3 MiB

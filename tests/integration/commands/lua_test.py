@@ -59,6 +59,7 @@ def test_a_sample_of_programs_agrees_with_valkey(start_node, reference):
     compare(start_node, reference, random_programs(seed=1, count=2000), finished_min=100)
 
 
+@pytest.mark.smoke
 def test_integer_arguments_are_converted_as_in_valkey(start_node, reference):
     """Lua's libraries cut some arguments to 32 bits and others to 64, which random programs rarely notice."""
     calls = [b"cjson.encode_sparse_array(true, %s)", b"cjson.encode_sparse_array(true, 1, %s)",
@@ -72,6 +73,7 @@ def test_integer_arguments_are_converted_as_in_valkey(start_node, reference):
     compare(start_node, reference, programs, finished_min=100)
 
 
+@pytest.mark.smoke
 def test_special_replies_with_control_characters_agree_with_valkey(start_node, reference):
     scripts = [b"return {ok = ARGV[1]}", b"return {err = 'ERR ' .. ARGV[1]}", b"return {big_number = ARGV[1]}",
                b"return redis.status_reply(ARGV[1])", b"return redis.error_reply(ARGV[1])",
@@ -82,11 +84,12 @@ def test_special_replies_with_control_characters_agree_with_valkey(start_node, r
             assert run(kiwi, call) == run(valkey, call), call
 
 
-@pytest.mark.suite("commands")
+@pytest.mark.suite("compatibility")
 def test_many_programs_agree_with_valkey(start_node, reference, seed):
     compare(start_node, reference, random_programs(seed, count=30_000), finished_min=1500)
 
 
+@pytest.mark.smoke
 def test_tonumber_knows_no_binary_prefix_with_any_c_library(client):
     script = "return {tonumber('0b1', 2) or -1, tonumber('11', 2), tonumber('0b1', 16)}"
     assert client.command("EVAL", script, 0) == [-1, 3, 177]

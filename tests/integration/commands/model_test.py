@@ -11,6 +11,8 @@ from testing.command_generator import Generator
 from testing.server import Reference, Server
 from testing.suites import by_depth, slow_except
 
+pytestmark = pytest.mark.smoke
+
 SMALL_STREAM_NODES = {"stream-node-max-entries": 7}  # Approximate trimming removes whole nodes.
 
 
@@ -63,7 +65,7 @@ def test_random_writes_have_one_result():
     check_nodes_agree(seed=7, writes=1500)
 
 
-@pytest.mark.suite("commands")
+@pytest.mark.suite("compatibility")
 def test_one_seed_after_another(seed, pytestconfig):
     deadline = time.monotonic() + (pytestconfig.option.seconds or by_depth(120, 300))
     for current in itertools.count(seed):

@@ -7,6 +7,8 @@ from testing import redis_diff, replication
 from testing.resp import as_dict, error_of, ok
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 SYNTAX = "ERR syntax error"
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NO_DATABASE = "NOPERM No permissions to access database"

@@ -4,6 +4,8 @@ import pytest
 from testing.resp import info
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 SETUP = (("SADD", "set", "a", "b"), ("SET", "lock", "mine"), ("PFADD", "hll", "a", "b"),
          ("XADD", "stream", "1-0", "f", "v"),
          ("XGROUP", "CREATE", "stream", "group", "0"),

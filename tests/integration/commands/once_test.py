@@ -11,6 +11,8 @@ from testing.resp import RespError, as_dict, encode, error_of, info, ok
 from testing.suites import slow_except
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 INCREMENT = "return redis.call('INCR', KEYS[1])"
 SHA = hashlib.sha1(INCREMENT.encode()).hexdigest()
 LIBRARY = f"#!lua name=lib\nredis.register_function('incr', function(KEYS) {INCREMENT} end)"

@@ -3,9 +3,13 @@ import random
 import re
 import threading
 
+import pytest
+
 from testing.resp import Push, RespError, encode
 from testing.server import FAULTS
 from testing.wait import join_all, wait_until
+
+pytestmark = pytest.mark.smoke
 
 
 def subscriber(server, *names, command="SUBSCRIBE", resp=2, timeout=20):

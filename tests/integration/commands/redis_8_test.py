@@ -1,6 +1,6 @@
 """The additions of Redis 8.8 to the core types.
 
-Each test runs on Kiwi. The suite `commands` also runs it on Redis itself, which proves the expected replies.
+Each test runs on Kiwi. The suite `compatibility` also runs it on Redis itself, which proves the expected replies.
 """
 import random
 import shlex
@@ -11,6 +11,8 @@ from testing import paths, redis_diff, replication
 from testing.resp import encode, info, ok, pairs
 from testing.server import Reference
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.smoke
 
 SYNTAX = "ERR syntax error"
 MAX = 2 ** 63 - 1
@@ -94,7 +96,7 @@ def start_redis():
     return Reference(binary=paths.peer("redis"))
 
 
-@pytest.fixture(name="server", params=["kiwi", pytest.param("redis", marks=pytest.mark.suite("commands"))])
+@pytest.fixture(name="server", params=["kiwi", pytest.param("redis", marks=pytest.mark.suite("compatibility"))])
 def kiwi_or_redis(request):
     if request.param == "kiwi":
         yield request.getfixturevalue("node")
@@ -302,7 +304,7 @@ def random_command(chance):
         f"XACK s g {entry()}", f"XAUTOCLAIM s g c 9999999 0 COUNT 1 {some('JUSTID')}", "XPENDING s g").split()
 
 
-@pytest.mark.suite("commands")
+@pytest.mark.suite("compatibility")
 def test_random_commands_and_payloads_agree_with_redis(node, seed):
     chance = random.Random(seed)
     with start_redis() as redis, redis.client() as theirs, node.client() as ours:

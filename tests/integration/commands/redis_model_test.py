@@ -1,4 +1,4 @@
-"""Sends the same random commands on streams and hash fields to Kiwi and to Redis 8.8 (`make verify NAME=commands`).
+"""Sends the same random commands on streams and hash fields to Kiwi and to Redis 8.8.
 
 After each command, the test compares the reply, the events, the blocked clients that were served, and the data.
 The functions below accept the deliberate differences, which docs/decisions/096-one-primary.md explains.
@@ -13,7 +13,7 @@ from testing.command_generator import CONSUMERS, GROUPS, STREAM_KEYS, Generator
 from testing.redis_diff import Client, Error
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("commands")
+pytestmark = pytest.mark.suite("compatibility")
 
 OPTIONS = {"notify-keyspace-events": "KSAn", "stream-node-max-entries": 7}
 FUTURE_S = 4102444800

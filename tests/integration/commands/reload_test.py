@@ -1,8 +1,12 @@
 """DEBUG RELOAD replaces the keyspace of a running node. ThreadSanitizer checks that it excludes the applier."""
 import threading
 
+import pytest
+
 from testing.resp import ok
 from testing.wait import join_all
+
+pytestmark = pytest.mark.smoke
 
 
 def test_a_reload_beside_the_applier_loses_nothing(node, client):

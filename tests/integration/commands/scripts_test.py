@@ -9,6 +9,8 @@ from testing.contexts import in_multi, in_script
 from testing.resp import RespError, encode, error_of, ok
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end return n"
 # Results that could differ between nodes: time, random numbers, the order of tables, and their names as text.
 ODD = """

@@ -1,4 +1,4 @@
-"""`make verify NAME=commands SUITES=FOLDER`: replays recorded replies of queries, and groups the differences.
+"""`make verify SUITE=compatibility PUBLIC_DATA=FOLDER`: replays recorded queries, and groups the differences.
 
 The folder holds search-replies.jsonl.xz, which has the replies of Redis Stack that the compatibility tests of
 https://github.com/valkey-io/valkey-search record. A line with "setup" has the commands that fill an empty server. Each
@@ -13,7 +13,7 @@ import pytest
 
 from testing.resp import RespError, ok
 
-pytestmark = pytest.mark.suite("commands")
+pytestmark = pytest.mark.suite("compatibility")
 
 
 def recordings(path, name):

@@ -8,6 +8,8 @@ from testing.resp import Client, RespError, as_dict, encode
 from testing.server import start_redis_sentinel
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.smoke
+
 OFFERED = {"auth", "client|getname", "client|id", "client|setname", "hello", "info", "ping", "psubscribe",
            "punsubscribe", "quit", "role", "subscribe", "unsubscribe"}
 DIALOGUE = """

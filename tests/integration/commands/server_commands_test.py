@@ -7,6 +7,8 @@ from testing.resp import encode, error_of, info, ok, pairs, unanswered
 from testing.server import FAULTS
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def test_config_get_matches_names_and_patterns(node):
     assert node.command("CONFIG", "GET", "maxmemor?", "PORT")[::2] == [b"maxmemory", b"port"]

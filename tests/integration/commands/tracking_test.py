@@ -8,6 +8,8 @@ import pytest
 from testing.resp import Push, RespError, encode
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def tracking(server, *options, timeout=20):
     client = server.client(timeout=timeout)

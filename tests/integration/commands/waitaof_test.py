@@ -7,6 +7,8 @@ from testing.cluster import STEADY
 from testing.resp import encode, info
 from testing.wait import join_all, wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def write_unsynced(client, *wait):
     """Writes until a write is not synced yet. Sometimes a sync follows a write immediately."""

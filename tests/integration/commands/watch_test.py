@@ -14,8 +14,10 @@ from testing.cluster import STEADY
 from testing.contexts import SCRIPT, in_multi
 from testing.resp import RespError, encode, info, ok
 from testing.server import NO_DISK
-from testing.suites import by_depth
+from testing.suites import by_depth, slow
 from testing.wait import wait_until
+
+pytestmark = pytest.mark.smoke
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
@@ -160,11 +162,11 @@ def exec_runs(script, transaction, watcher, other):
             return ran
 
 
-def compare(redis, watching, writing):
+def compare(redis, watching, writing, stride=1):
     wrong = []
     with redis.client() as its_watcher, redis.client() as its_other, \
             watching.client() as watcher, writing.client() as other:
-        for script in filter(None, SCRIPTS.splitlines()):
+        for script in list(filter(None, SCRIPTS.splitlines()))[::stride]:
             for transaction in TRANSACTIONS:
                 expected = exec_runs(script, transaction, its_watcher, its_other)
                 if exec_runs(script, transaction, watcher, other) != expected:
@@ -177,11 +179,11 @@ def test_watch_matches_redis_on_one_node(reference, node):
     compare(reference, node, node)
 
 
-@pytest.mark.slow
-def test_watch_matches_redis_across_nodes(reference, cluster):
+@pytest.mark.parametrize("stride", [pytest.param(8, id="sample"), slow(1, id="all")])
+def test_watch_matches_redis_across_nodes(reference, cluster, stride):
     leader, follower = cluster.leader(), cluster.followers()[0]
-    compare(reference, leader, follower)
-    compare(reference, follower, leader)
+    compare(reference, leader, follower, stride)
+    compare(reference, follower, leader, stride)
 
 
 @pytest.mark.parametrize("through", ["node", "follower"])
@@ -237,7 +239,7 @@ def test_a_watch_after_a_write_of_its_pipeline_loses_no_update(cluster):
 
 
 @pytest.mark.parametrize("transactions",
-                         [300, pytest.param(by_depth(10_000, 100_000), marks=pytest.mark.suite("commands"))])
+                         [300, pytest.param(by_depth(10_000, 100_000), marks=pytest.mark.suite("compatibility"))])
 def test_other_keys_of_the_slot_abort_no_transaction(start_cluster, transactions):
     cluster = start_cluster(STEADY | NO_DISK)
     leader, follower = cluster.leader(), cluster.followers()[0]

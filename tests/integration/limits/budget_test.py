@@ -155,6 +155,7 @@ def test_transaction_over_budget_is_refused_as_a_whole(client):
     assert transaction(client, [("SETBIT", "bloom", 8 * MEGABYTE + i, 1) for i in range(100)]) == [0] * 100
 
 
+@pytest.mark.smoke
 def test_all_nodes_and_a_replay_stop_at_the_same_call(start_cluster):
     cluster = start_cluster(STEADY | LIMITS)
     follower = cluster.followers()[0]

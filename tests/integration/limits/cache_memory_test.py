@@ -1,4 +1,4 @@
-"""With default options, a full cache survives in its container, and fills again: `make verify NAME=limits`.
+"""With default options, a full cache survives in its container, and fills again: `make verify SUITE=stress`.
 
 Each node has its own memory cgroup. A cache under pressure may refuse writes and disconnect slow readers, but must
 accept ordinary writes again afterwards. Each test prints the peak of every node, and its last INFO before it.
@@ -26,10 +26,10 @@ DEADLINE_SECONDS = 600
 REPORTED = ("used_memory", "used_memory_dataset", "allocator_active", "allocator_resident", "mem_clients_normal",
             "used_memory_raft_log", "search_used_memory_indexes")
 
-pytestmark = [pytest.mark.suite("limits"), pytest.mark.needs("root"), pytest.mark.exclusive,
+pytestmark = [pytest.mark.suite("stress"), pytest.mark.needs("root"), pytest.mark.exclusive,
               pytest.mark.parametrize("limit", [
                   pytest.param(256 * MB, id="256mb"),
-                  pytest.param(2048 * MB, id="2gb", marks=pytest.mark.suite("limits", full=True))])]
+                  pytest.param(2048 * MB, id="2gb", marks=pytest.mark.suite("stress", full=True))])]
 both_sizes = pytest.mark.parametrize("nodes", [1, 3], ids=["single", "three"])
 
 

@@ -18,7 +18,7 @@ from testing.wait import wait_until
 OPTIONS = {"fault.enabled": "no", "fault.file-layer": "no", "raft.election-timeout-min-ms": 1000}
 
 
-pytestmark = [pytest.mark.suite("limits"), pytest.mark.exclusive]
+pytestmark = [pytest.mark.suite("stress"), pytest.mark.exclusive]
 
 
 def room(megabytes):

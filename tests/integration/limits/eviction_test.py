@@ -87,6 +87,7 @@ def test_volatile_policies_evict_only_keys_with_a_ttl(policy, start_node):
     assert isinstance(reply, RespError) and reply.startswith("OOM "), "no key is left that may go"
 
 
+@pytest.mark.smoke
 def test_a_lower_limit_takes_effect(start_node):
     node = start_node({"maxmemory-policy": "allkeys-random"})
     client = node.client()

@@ -199,10 +199,10 @@ def step(name, cluster, groups):
         raise AssertionError(f"{name}: {cause}") from error
 
 
-FULL_DEPTH = pytest.mark.suite("limits", full=True)
+FULL_DEPTH = pytest.mark.suite("stress", full=True)
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.exclusive
 @pytest.mark.parametrize("family", FAMILIES)
@@ -260,7 +260,7 @@ GREEDY = """local held = {}
     redis.call('SET', 'ran', 1)"""
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("clients, free_megabytes", [(CLIENTS, 80), (1, 4)])
 def test_modest_scripts_turn_greedy(clients, free_megabytes, chance):
@@ -273,7 +273,7 @@ def test_modest_scripts_turn_greedy(clients, free_megabytes, chance):
         assert client.command("KEYS", "k*"), "no script has run"
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 def test_a_pipeline_of_scripts_that_create_many_small_streams():
     script = "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1] .. i, '*', 'a', 'b') end"
@@ -294,7 +294,7 @@ def write_to_each(node, mode, command, keys, value):
     send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
 @pytest.mark.parametrize("command", ["APPEND", "SADD"])
@@ -307,7 +307,7 @@ def test_short_writes_expand_many_values(command, mode, chance):
         assert client.command("DEL", "set") == 1
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("write, calls, args", [
     pytest.param("'XREADGROUP', 'GROUP', 'g', KEYS[1] .. i, 'STREAMS', 's', '>'", 40, [60_000], id="consumers"),
@@ -323,7 +323,7 @@ def test_scripts_that_are_never_refused_stop_growing(write, calls, args, chance)
         assert client.command("EVAL", script, 1, "s", 0) == 1
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 def test_a_script_moves_many_chunks_to_the_next_size_class(chance):
     push = "for i = ARGV[1], ARGV[2] do redis.call('RPUSH', 'list' .. i, unpack(ARGV, 3)) end"
@@ -333,7 +333,7 @@ def test_a_script_moves_many_chunks_to_the_next_size_class(chance):
         assert "exceeded the limit" in client.command("EVAL", push, 0, 0, 60_000, "x" * 60)
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("mode", ["in a script", *MODES[1:]])
 @pytest.mark.parametrize("create, content, command, argument", [

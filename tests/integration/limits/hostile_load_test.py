@@ -173,6 +173,6 @@ def test_a_quiet_client_is_served_beside_hostile_ones(chance):
     attack(1, 4, chance)
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_memory_and_descriptors_stay_flat(chance, pytestconfig):
     attack(pytestconfig.option.seconds or by_depth(180, 1800), by_depth(6, 20), chance, rounds_min=ROUNDS_TO_WARM + 1)

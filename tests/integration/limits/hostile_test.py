@@ -45,6 +45,7 @@ def send_and_leave(port, raw):
             pass
 
 
+@pytest.mark.smoke
 def test_random_bytes_do_no_harm(node, chance):
     for _ in range(200):
         send_and_leave(node.port, chance.randbytes(chance.randint(1, 3000)))

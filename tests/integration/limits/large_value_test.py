@@ -16,7 +16,7 @@ PATIENCE = 240  # for a disk that takes a few megabytes a second
 OPTIONS = {"raft.election-timeout-min-ms": 1000}
 
 
-pytestmark = [pytest.mark.suite("limits"), pytest.mark.exclusive]
+pytestmark = [pytest.mark.suite("stress"), pytest.mark.exclusive]
 
 
 def send_value(client, key, chunk):

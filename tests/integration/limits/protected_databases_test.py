@@ -6,6 +6,7 @@ import pytest
 from testing import exposition, paths
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.ctl import ctl, succeeded
+from testing.documents import headings
 from testing.ports import free_port
 from testing.resp import encode, error_of, info, ok, pairs
 from testing.server import FAULTS, ConfiguredServer, Server
@@ -13,6 +14,8 @@ from testing.suites import slow_except
 from testing.upgrades import BASE_LEVEL, HOLD
 from testing.wait import wait_until
 
+GUIDE = paths.ROOT / "docs" / "guides" / "cache.md"
+RECIPE, = headings(GUIDE, "Protect a database from eviction")
 LIST = "maxmemory-evict-databases"
 QUOTA = "maxmemory-protected-percent"
 PROTECTING = {"maxmemory": "4mb", "maxmemory-policy": "allkeys-lru", LIST: "1"}
@@ -39,6 +42,7 @@ def restart_with_options(cluster, node, options):
 
 
 @pytest.mark.parametrize("size, policy", [(1, "volatile-ttl"), (3, "allkeys-lru")])
+@pytest.mark.smoke
 def test_an_overflowing_cache_evicts_no_protected_key(start_cluster, size, policy):
     cluster = start_cluster(STEADY | PROTECTING | {"maxmemory-policy": policy}, size)
     node = (cluster.followers() or cluster.servers)[0]
@@ -76,7 +80,7 @@ def burst(cluster, db, count, size, keys=1):
 
 each_burst = pytest.mark.parametrize("limit, size", [
     pytest.param(4 << 20, 250_000, id="plain"),
-    pytest.param(24 << 20, 2_200_000, id="uploads", marks=pytest.mark.suite("limits"))])
+    pytest.param(24 << 20, 2_200_000, id="uploads", marks=pytest.mark.suite("stress"))])
 
 
 @each_burst
@@ -86,7 +90,7 @@ def test_a_burst_through_all_nodes_keeps_to_maxmemory(start_cluster, limit, size
     assert 0.7 * limit < len(cluster.leader().command("KEYS", "burst:*")) * size < 1.15 * limit
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_a_burst_of_commands_with_several_uploads_keeps_to_maxmemory(start_cluster):
     limit, size = 48 << 20, 2_200_000
     cluster = start_cluster(STEADY | FAULTS | PROTECTING | {"maxmemory": limit})
@@ -150,7 +154,7 @@ def test_nodes_agree_at_the_quota_after_a_restart(start_cluster):
 
 
 def test_the_recipe_of_the_guide():
-    section = (paths.ROOT / "docs" / "guides" / "cache.md").read_text().split("### Protect a database")[1]
+    section = GUIDE.read_text().split("# " + RECIPE)[1]
     configuration, transaction = re.findall(r"```\n(.*?)```", section, re.S)[:2]
     node = ConfiguredServer(configuration.replace("4gb", "2mb")).start()
     ok(node.command("SET", "page:7", "old", db=1))

@@ -15,6 +15,7 @@ from testing.cluster import STEADY, Cluster, join, wait_condition, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.resp import RespError, error_of, info, ok
 from testing.server import FAULTS, Server
+from testing.shards import key_slot
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.upgrades import HOLD, RELEASED, RELEASED_LEVEL
 from testing.wait import wait_until
@@ -164,6 +165,7 @@ def test_unspillable_data_raise_tier_full(start_node):
     await_no_condition(node, "tier-full")
 
 
+@pytest.mark.smoke
 def test_a_cache_evicts_at_five_times_the_limit_or_when_its_tier_is_full(start_node):
     node = start_node(TIERED | {"storage.backend": "memory"})
     fill(node, range(2 * KEYS))
@@ -319,7 +321,7 @@ def test_cold_keys_move_between_shards(start_shards):
     fill(shards.leader(0))
     await_within_limit(shards.leader(0))
     shards.migrate(0, 1, 0, 16382)
-    moved = [i for i in range(KEYS) if shards.leader(1).command("CLUSTER", "KEYSLOT", f"key:{i}") != 16383][:3000]
+    moved = [i for i in range(KEYS) if key_slot(f"key:{i}") != 16383][:3000]
     assert_values(shards.leader(1), moved)
     await_within_limit(shards.leader(1))
     wait_until("the source has freed its rows", lambda: tier(shards.leader(0), "rows") < 10)
@@ -359,7 +361,7 @@ def timed(what):
 
 
 def in_containers(test):
-    for mark in (pytest.mark.suite("limits"), pytest.mark.needs("root"), pytest.mark.exclusive,
+    for mark in (pytest.mark.suite("stress"), pytest.mark.needs("root"), pytest.mark.exclusive,
                  pytest.mark.timeout(1800)):
         test = mark(test)
     return test

@@ -1,7 +1,7 @@
 """Checks the four bounds of docs/decisions/091-checked-bounds.md for every command and every type of value.
 
 tests/fuzz/script_fuzz.cc does the same for Lua. To run a part, give --cell a regular expression for the names that a
-failure prints, as in --suite=limits --cell='^hgetex/once/'.
+failure prints, as in --suite=stress --cell='^hgetex/once/'.
 """
 import collections
 import random
@@ -49,7 +49,7 @@ OTHER_STATE = {
     "expiring keys": lambda: [("SET", key, "v", "EX", 1000) for key in [FULL.long, *range(FULL.many)]],
 }
 whole_or_slice = pytest.mark.parametrize("whole", [pytest.param(False, id="slice"),
-                                                   pytest.param(True, id="whole", marks=pytest.mark.suite("limits"))])
+                                                   pytest.param(True, id="whole", marks=pytest.mark.suite("stress"))])
 
 
 class Survey:
@@ -149,7 +149,7 @@ def test_stored_values_cost_what_they_are_charged(survey, whole, start_node, mon
     survey.finish()
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.parametrize("whole", [True], ids=["whole"])
 def test_slot_migration_costs_what_its_values_are_charged(survey):
     meter, probe = MigrationMeter(), survey.probe
@@ -169,7 +169,7 @@ def test_a_script_pays_for_each_stream_id(start_node, words):
     assert "limit" in error_of(client.command("EVAL", script, 0, *words.split(), *["1-1"] * 1000))
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_no_command_escapes_its_budget(start_node, reference, seed, chance):
     """A script repeats one call until a larger budget is spent. The measure is an empty loop with the same budget."""
     node = start_node({**NO_DISK, "storage.apply-work-limit": WORK,

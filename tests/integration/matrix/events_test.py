@@ -101,6 +101,7 @@ def migration(shards):
 @pytest.mark.parametrize("event, rounds", [
     (handover, 1), (restart, 1), (migration, 1),
     *(pytest.param(event, 3, marks=pytest.mark.slow) for event in (handover, restart, migration, crash))])
+@pytest.mark.smoke
 def test_an_event_during_a_command_causes_no_error(start_shards, event, rounds):
     shards = start_shards(1, 3, args=STEADY | leader_changes.OPTIONS)
     shards.add_shard(shards.new_cluster(nodes=1))

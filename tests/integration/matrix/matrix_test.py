@@ -46,7 +46,7 @@ class Matrix:
 
 
 def report(cell, layout, scenario, mismatches, seed):
-    replay = ["/usr/bin/python3", "-m", "pytest", "tests/integration/matrix", "--suite=commands", f"--seed={seed}",
+    replay = ["/usr/bin/python3", "-m", "pytest", "tests/integration/matrix", "--suite=compatibility", f"--seed={seed}",
               f"--build-dir={paths.build_dir}", "-k", f"{cell.condition}-{layout}",
               f"--cell=^{re.escape(str(cell))}$"]
     lines = [f"{cell}: {compare.condensed(scenario.args)[:300]} as {scenario.user} in RESP{scenario.protocol}"]
@@ -97,7 +97,7 @@ def test_a_slice(pytestconfig, condition, layout):
     run_cells(condition, layout, SLICE_SEED if option.seed is None else option.seed, option.cell, option.cells)
 
 
-@pytest.mark.suite("commands")
+@pytest.mark.suite("compatibility")
 @pytest.mark.parametrize("condition, layout", PARTS)
 def test_every_pair(pytestconfig, condition, layout, seed):
     pattern = pytestconfig.option.cell

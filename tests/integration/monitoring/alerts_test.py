@@ -1,6 +1,6 @@
 """Tests the alerts of docs/alerts/kiwi.yml, with recorded series and against a real cluster.
 
-`make verify NAME=slow` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the
+`make verify SUITE=slow` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the
 repair. This takes minutes, because the unchanged rules wait before they fire.
 """
 import contextlib
@@ -177,6 +177,7 @@ def test_each_alert_and_each_condition_has_a_runbook_and_no_runbook_is_stale(sta
     assert set(named) <= {each["name"] for each in conditions}
 
 
+@pytest.mark.smoke
 def test_the_rules_use_only_documented_metrics():
     documented = re.findall(r"^\| `(kiwi_\w+)`", (DOCS / "metrics.md").read_text(), re.M)
     used = re.findall(r"\b(kiwi_\w+?)(?:_sum|_count)?\b", RULES.read_text())

@@ -54,6 +54,7 @@ def wait_for_data(prometheus, left):
                               for panel, legend, query in left))
 
 
+@pytest.mark.static
 def test_the_json_files_match_their_generator():
     subprocess.run([sys.executable, paths.ROOT / "docs" / "grafana" / "dashboards.py", "--check"], check=True)
 

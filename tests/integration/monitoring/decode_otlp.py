@@ -1,6 +1,6 @@
 """Decodes one OTLP request per line of input with OpenTelemetry's own schema, and lists the spans by id.
 
-An unknown field or a wrong type is an error. `make verify NAME=slow` runs this with a Python that has
+An unknown field or a wrong type is an error. `make verify SUITE=slow` runs this with a Python that has
 opentelemetry-proto.
 """
 import base64

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""`make docs NAME=pictures`: draws docs/grafana/*.png from the dashboards' JSON and the answers of a real Prometheus.
+"""`make docs-pictures`: draws docs/grafana/*.png from the dashboards' JSON and the answers of a real Prometheus.
 
 The pictures come from matplotlib, not from Grafana. Three nodes run for some minutes under load. Meanwhile the leader
 is killed, a disk is slow, a node is cut off and clients write too much, so that the panels have something to show.

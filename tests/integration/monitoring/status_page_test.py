@@ -1,4 +1,4 @@
-"""The status page. `make verify NAME=slow` runs the test that needs a browser, which also takes a screenshot."""
+"""The status page. `make verify SUITE=slow` runs the test that needs a browser, which also takes a screenshot."""
 import base64
 import os
 import re
@@ -48,6 +48,7 @@ def test_open_pages_do_not_use_up_the_rate_limit_of_prometheus(start_node):
     assert get(port, "/metrics", LOGIN)[0] == 200
 
 
+@pytest.mark.smoke
 def test_the_metrics_have_what_the_page_shows(start_node):
     node = start_node({"metrics.port": free_port(), **FAULTS})
     ok(node.command("FAULT.INJECT", "clock-skew", 1))
@@ -90,7 +91,7 @@ class Page:
 
 @pytest.fixture
 def page():
-    # Only `make verify NAME=slow` installs Selenium.
+    # Only `make verify SUITE=slow` installs Selenium.
     from selenium import webdriver
     from selenium.webdriver.chrome.service import Service
     options = webdriver.ChromeOptions()

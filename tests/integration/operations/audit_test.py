@@ -79,6 +79,7 @@ def test_loading_an_acl_file_names_the_users_that_it_changes(tmp_path):
 
 
 @pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.smoke
 def test_a_write_is_recorded_once_in_every_context(size):
     cluster = start_audited_cluster({"log.audit-categories": "list"}, size)
     node = (cluster.followers() or cluster.servers)[0]

@@ -69,7 +69,7 @@ def test_a_derived_default_yields_to_a_conflicting_option(container, args, optio
 
 
 @pytest.mark.needs("root")
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_the_smallest_container_decides_the_growth_limit_unless_the_operator_has():
     option = "storage.apply-growth-limit"
 

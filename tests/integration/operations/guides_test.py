@@ -11,18 +11,20 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 
 import pytest
 
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
-from testing.documents import pattern, steps
+from testing.documents import headings, pattern, steps
 from testing.resp import Client
 from testing.server import FAULTS
 from testing.wait import wait_until
 
 GUIDES = paths.ROOT / "docs" / "guides"
+IMPORT_FILES, = headings(GUIDES / "migrate.md", "Import files")
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
@@ -79,7 +81,7 @@ class Reader:
                 client.command("FUNCTION", "LOAD", FUNCTION)
                 client.command("SAVE")
                 shutil.copy(self.redis.folder / "dump.rdb", self.folder)
-        if section == "Import files":  # An alternative to the cutover above.
+        if section == IMPORT_FILES:  # An alternative to the cutover above.
             with Client(self.ports[7001]) as client:
                 client.pipeline([("FLUSHALL",), ("FUNCTION", "FLUSH")])
 
@@ -114,6 +116,7 @@ def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
             reader.follow("shards.md", *step)
 
 
+@pytest.mark.smoke
 def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
     text = (paths.ROOT / "README.md").read_text()
     options = re.search(r'^make cluster ARGS="(.*)"$', text, re.M)[1].split()
@@ -125,7 +128,15 @@ def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
         wait_until("node 1 is dead", lambda: "node 1 has exited (killed by signal 9)" in cluster.said())
 
 
-def test_each_guarantee_names_tests_that_exist():
+@pytest.mark.static
+def test_each_guarantee_has_a_form_in_make_test():
     page = paths.ROOT / "docs" / "guarantees.md"
-    named = re.findall(r"\[`(test_\w+)`\]\((.*?)\)", page.read_text())
-    assert named and not [name for name, file in named if f"def {name}(" not in (page.parent / file).read_text()]
+    named = dict(re.findall(r"\[`(test_\w+)`\]\((.*?)\)", page.read_text()))
+
+    def collected(*options):
+        command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *options, *set(named.values())]
+        output = subprocess.check_output(command, cwd=page.parent, env=os.environ | {"PYTEST_ADDOPTS": ""}, text=True)
+        return set(re.findall(r"::(test_\w+)", output))
+    upgrade = "test_a_cluster_upgrades_and_rolls_back_under_load"  # It needs a build of the last release.
+    assert set(named) - collected("-m", "smoke") == {upgrade}
+    assert upgrade in collected("--suite=durability")

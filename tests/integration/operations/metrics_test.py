@@ -433,6 +433,7 @@ def test_a_slow_follower_shows_in_its_replication_time(start_cluster):
     assert times("_sum") >= seconds + 0.3
 
 
+@pytest.mark.smoke
 def test_a_failover_shows_in_the_metrics(start_cluster):
     """The time without a leader includes the election timeout, and the old leader lacks only the new entries."""
     cluster = start_cluster({ELECTION: 1000, "raft.election-timeout-max-ms": 1400}, metrics=True)
@@ -458,6 +459,7 @@ def test_a_failover_shows_in_the_metrics(start_cluster):
     assert 10 <= new.members("lag_entries")[old.id] < 50
 
 
+@pytest.mark.smoke
 def test_errors_and_refused_peers_are_counted():
     """Errors are counted by code, and so are failed connections to the raft port."""
     server, port = metered_node({"raft.port": free_port(), "raft.bootstrap": "yes"})
@@ -500,6 +502,7 @@ def history(client):
     return [line for name, line in info(client, "history").items() if name.startswith("history_")]
 
 
+@pytest.mark.smoke
 def test_the_document_lists_every_metric():
     """docs/metrics.md names every family with its type, labels and meaning, and no other."""
     server, port = metered_node()

@@ -110,6 +110,7 @@ def other_writes(servers):
 
 @pytest.mark.parametrize("effect", ["segfault", pytest.param("hang", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("target", slow_except("follower", ["single", "leader", "follower"]))
+@pytest.mark.smoke
 def test_service_returns_without_an_operator(start_cluster, target, effect):
     cluster = start_cluster(POISON, 1 if target == "single" else 3)
     with other_writes(cluster.servers):

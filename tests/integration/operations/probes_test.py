@@ -20,6 +20,7 @@ def wait_ready(node, expected=OK):
     wait_until(f"/readyz of {node} answers {expected}", lambda: probe(node, "/readyz") == expected, pause=0.05)
 
 
+@pytest.mark.smoke
 def test_probes_need_no_token_and_have_no_rate_limit(start_node):
     node = start_node({"metrics.port": free_port(), "metrics.token": "secret", "metrics.rate-limit": 1})
     wait_ready(node)

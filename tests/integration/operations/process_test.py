@@ -47,6 +47,7 @@ def test_a_second_server_on_one_folder_is_refused(start_node):
         assert client.command("GET", "mine") == b"yes"
 
 
+@pytest.mark.smoke
 def test_a_bad_configuration_stops_the_start(tmp_path):
     """The error names the file, the line, the key, the value, and the allowed values."""
     path = tmp_path / "bad.conf"
@@ -62,6 +63,7 @@ def test_a_bad_configuration_stops_the_start(tmp_path):
     assert "port" in refused_start("--port", "none")
 
 
+@pytest.mark.smoke
 def test_a_rewritten_configuration_is_loaded(tmp_path):
     """A server starts from the file that CONFIG SET and CONFIG REWRITE have produced."""
     path, port = tmp_path / "kiwi.conf", free_port()

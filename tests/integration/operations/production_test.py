@@ -13,7 +13,7 @@ import subprocess
 
 from testing import paths
 from testing.cluster import Cluster
-from testing.documents import pattern
+from testing.documents import headings, pattern
 from testing.load_balancer import GUIDE, HAPROXY, LoadBalancer
 from testing.ports import free_port
 from testing.resp import Client, as_dict
@@ -25,6 +25,7 @@ ARCHIVER_UNIT = paths.ROOT / "utils" / "deploy" / "debian" / "kiwi.kiwi-archive.
 # These commands are repeated until they show what the page says.
 LOOKS = ("curl", "promtool", "kiwi-ctl status", "kiwi-ctl check", "kiwi-ctl log", "redis-cli")
 REDIS_CLI = "redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.3"
+REPLACE, QUORUM_LOSS = headings(OPERATIONS, "Replace a node", "Quorum loss")
 SECONDS = 120
 STAND_INS = """
 chown() { :; }
@@ -140,10 +141,10 @@ def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):
         assert site.run(4, "redis-cli -h 10.0.0.1 ping").returncode != 0, "the port takes only TLS"
         assert "KiwiClusterDown" in site.follow(4, "curl -s http://127.0.0.1:9090/api/v1/rules")
 
-        site.follow_operations("Replace a node")
+        site.follow_operations(REPLACE)
         site.servers[1].kill()
         site.servers[2].kill()
-        site.follow_operations("Quorum loss")
+        site.follow_operations(QUORUM_LOSS)
         site.follow(4, f"{REDIS_CLI} get greeting", "hello")
         site.follow(4, REDIS_CLI.replace("10.0.0.3", "10.0.0.4") + " -r 3 get greeting | xargs", "hello hello hello")
 

@@ -21,6 +21,7 @@ def run(*arguments, **options):
                           stderr=subprocess.STDOUT, timeout=PROCESS_SECONDS, check=False, **options)
 
 
+@pytest.mark.smoke
 def test_the_stock_file_starts_a_durable_server_and_stays_a_redis_conf(tmp_path, start_reference):
     local = {"daemonize": "no", "logfile": "", "pidfile": tmp_path / "pid"}
     stock = paths.REFERENCE / "valkey.conf"

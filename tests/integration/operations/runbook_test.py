@@ -1,6 +1,9 @@
 """Follows docs/operations.md: runs its commands one by one and compares what they show."""
+from testing.documents import headings
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.wait import wait_until
+
+QUORUM_LOSS, FULL_DISK, RESTORE = headings(OPERATIONS, "Quorum loss", "Full disk", "Restore from a backup")
 
 
 def prepare(machines, section):
@@ -8,10 +11,10 @@ def prepare(machines, section):
     key = f"before {section}"
     machines.ask(1, "SET", key, "yes")  # the cluster serves between all procedures
     wait_until("a new voter has opened to clients", lambda: machines.servers[3].ask("GET", key) == b"yes")
-    if section == "Quorum loss":
+    if section == QUORUM_LOSS:
         machines.servers[1].kill()
         machines.servers[2].kill()
-    if section == "Full disk":
+    if section == FULL_DISK:
         machines.ask(2, "FAULT.INJECT", "disk-full")
         # The log continues in its existing files.
         wait_until("the log is full", lambda: machines.ask(1, "SET", "fills", "x" * 1_000_000)
@@ -30,7 +33,7 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
         if section != before:
             print(f"--- {section}", flush=True)
             prepare(machines, section)
-            if section == "Restore from a backup":
+            if section == RESTORE:
                 wait_until("a rejoined node has the survivor's data",
                            lambda: machines.servers[2].ask("GET", "before Quorum loss") == b"yes")
             before = section

@@ -139,6 +139,7 @@ def test_a_hanging_collector_delays_neither_requests_nor_the_stop(collector, sta
     node.stop()
 
 
+@pytest.mark.smoke
 def test_refused_spans_are_counted_and_the_export_recovers(collector, start_node):
     node = start_node(exporting(collector.url))
     elsewhere = {"Location": f"{collector.url}/elsewhere"}
@@ -172,7 +173,7 @@ def test_a_malformed_target_stops_the_start(url, more, message):
 
 @pytest.mark.slow
 def test_opentelemetry_decodes_the_spans(collector, start_cluster):
-    """`make verify NAME=slow` installs OpenTelemetry's own decoder, which Debian lacks."""
+    """`make verify SUITE=slow` installs OpenTelemetry's own decoder, which Debian lacks."""
     cluster = start_cluster(STEADY | exporting(collector.url, 1), metrics=True)
     traced(cluster.followers()[0], ("SET", "a", 1), ("HGET", "a", "b"))
     with cluster.leader().client() as client:

@@ -46,6 +46,7 @@ def metric(node, name, **labels):
 
 
 @pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+@pytest.mark.smoke
 def test_values_of_all_sizes_pass_in_one_pipeline(start_node, chance, protocol):
     sizes = [0, 1, 4095, 16383, 16384, 16385, 65536, 100_000, 5_000_000, *(chance.randrange(70_000) for _ in range(50))]
     values = [chance.randbytes(size) for size in sizes]

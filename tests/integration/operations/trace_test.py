@@ -30,6 +30,7 @@ def test_levels_change_while_it_runs(node, client):
     assert node.log.read_text().count("log written") == before
 
 
+@pytest.mark.smoke
 def test_every_json_log_line_is_an_object(start_node):
     """Each line is an object, whatever is logged; the format may change while the server runs."""
     node = start_node({"log.format": "json", "loglevel": "trace"})
@@ -57,6 +58,7 @@ def test_a_script_logs_one_valid_and_bounded_line(start_node, log_format):
     assert "caf" in line and len(line) < 20_000
 
 
+@pytest.mark.smoke
 def test_a_trace_shows_each_stage_of_a_request(node, client):
     assert client.command("CLIENT", "TRACE") is None
     assert client.command("CLIENT", "TRACE", "order-17") == b"order-17"

@@ -13,6 +13,7 @@ from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.crc32c import crc32c
 from testing.ctl import ctl, ctl_command, recover, succeeded, try_recover
+from testing.documents import headings
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.ports import free_port
@@ -24,6 +25,7 @@ from testing.upgrades import BASE_LEVEL, HOLD, next_build, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
+UNDO, = headings(GUIDE, "Undo a command")
 LAST_BACKUP = "kiwi_last_backup_timestamp_seconds"
 NO_CHECKS = {"raft.checksum-interval-ms": 0}
 FLUSH = "return redis.call('FlushAll')"
@@ -539,7 +541,7 @@ def test_the_guide_undoes_a_flush(tmp_path):
     wait_until("the cluster takes writes", lambda: node.ask("SET", "saved", "yes") == "OK")
     flushed, position = False, ""
     for section, machine, command, shown in Page(GUIDE.read_text()).steps:
-        if section == "Undo a command" and not flushed:
+        if section == UNDO and not flushed:
             flushed = run_pipeline(node, ("SET", "logged", "yes"), ("FLUSHALL",), ("SET", "later", "yes"))
         if command.startswith("kiwi-ctl log"):
             position = machines.run(machine, command).split()[0]

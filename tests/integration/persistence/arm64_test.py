@@ -17,7 +17,7 @@ from testing.resp import ok, pairs
 from testing.server import Server
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("commands", full=True)
+pytestmark = pytest.mark.suite("compatibility", full=True)
 
 BINARY = paths.ROOT / "build-arm64" / "src" / "kiwi-server"
 # qemu's default processor has pointer authentication, which is slow to emulate.

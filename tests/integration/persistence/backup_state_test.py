@@ -1,6 +1,6 @@
 """Every node knows whether the archive restores, however it was broken (docs/guides/restore.md).
 
-`make verify NAME=durability` also runs these tests against SeaweedFS.
+`make verify SUITE=durability` also runs these tests against SeaweedFS.
 """
 import contextlib
 import os
@@ -119,6 +119,7 @@ def test_a_deleted_object_is_reported_and_followed_by_a_backup(site, store, kind
 
 @pytest.mark.parametrize("kind", slow_except("backup-", ["backup-", "log-"]))
 @pytest.mark.parametrize("damage", ["flipped", pytest.param("cut", marks=pytest.mark.slow)])
+@pytest.mark.smoke
 def test_a_drill_finds_a_damaged_object(site, store, kind, damage):
     name = store.keys(f"/{kind}")[-1]
     intact = store.get(name)

@@ -72,6 +72,7 @@ def args(request):
 
 
 @pytest.mark.parametrize("args", slow_except("segments", LOG_ENGINES), indirect=True)
+@pytest.mark.smoke
 def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, args):
     with Server(args, folder=tmp_path / "first") as node:
         with node.client() as client:

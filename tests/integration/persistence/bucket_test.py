@@ -171,6 +171,7 @@ def test_a_backup_of_shards_is_complete_only_with_its_manifest(start_shards, sto
         assert [shards.command("GET", key) for key in keys] == [b"1", b"1"]
 
 
+@pytest.mark.smoke
 def test_an_archive_restores_a_point_and_keeps_earlier_generations(node, store, tmp_path):
     catch_up(node)
     ok(node.command("SET", "key", 1))

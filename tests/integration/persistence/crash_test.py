@@ -70,6 +70,7 @@ def options(engine):
 
 
 @pytest.mark.parametrize("engine, kills", [("segments", 3), *LONG_RUNS])
+@pytest.mark.smoke
 def test_kills_lose_no_acknowledged_write(start_node, engine, kills, seed):
     crash_repeatedly(start_node(options(engine)), kills, seed)
 

@@ -69,6 +69,7 @@ def check_served(server):
 
 
 @pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
+@pytest.mark.smoke
 def test_a_flipped_bit_is_harmless_or_refused(start_node, engine, chance):
     original = start_node({"raft.log-engine": engine, "raft.fsync": "always"})
     fill(original)

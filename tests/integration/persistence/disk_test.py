@@ -57,6 +57,7 @@ def reads_continue(node):
 @pytest.mark.parametrize("begin, end", [pytest.param(("space-left", 50000), ("space-left", "off"), id="full"),
                                         pytest.param(("fail-all-syncs", 1), ("clear", ""), id="failing-syncs")])
 @pytest.mark.parametrize("node", slow_except("segments", LOG_ENGINES), indirect=True)
+@pytest.mark.smoke
 def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
     with node.client() as client:
         assert client.command("SET", "kept", "from before") == "OK"

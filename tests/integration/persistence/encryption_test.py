@@ -83,6 +83,7 @@ def tamper(path):
 
 @pytest.mark.parametrize("encrypted", [True, False])
 @pytest.mark.parametrize("engine", slow_except("segments", LOG_ENGINES))
+@pytest.mark.smoke
 def test_files_show_keys_and_values_only_without_encryption(tmp_path, start_node, engine, encrypted):
     node = start_node({"storage.backend": engine} | (keyed(tmp_path, OLD) if encrypted else {}))
     words = fill(node)

@@ -36,6 +36,7 @@ def copy_of(tmp_path):
 
 @pytest.mark.parametrize("folder", sorted(data.parent for release in FROZEN for data in release.glob("*/data")),
                          ids=name_of)
+@pytest.mark.smoke
 def test_a_golden_data_directory_opens(folder, start_node, tmp_path):
     assert_opens(folder, start_node, tmp_path)
 

@@ -45,8 +45,9 @@ def begin_endless_save(node):
     assert node.command("BGSAVE") == "Background saving started"
 
 
-@pytest.mark.parametrize("peer", ["reference", *(pytest.param(name, marks=pytest.mark.suite("clients"))
+@pytest.mark.parametrize("peer", ["reference", *(pytest.param(name, marks=pytest.mark.suite("applications"))
                                                  for name in ("valkey", "redis"))])
+@pytest.mark.smoke
 def test_other_servers_load_the_same_data(node, client, start_reference, tmp_path, peer):
     """The reference server is too old for hash fields with a TTL."""
     for reply in client.pipeline(list(golden_data.before_checkpoint())):

@@ -34,6 +34,7 @@ def in_database(node, index, *command):
         return client.pipeline([("SELECT", index), command])[1]
 
 
+@pytest.mark.smoke
 def test_keys_return_as_of_a_position_and_other_writes_stay(node, tmp_path):
     archive = tmp_path / "archive"
     succeeded(ctl("archive", archive, "--once", node=node))

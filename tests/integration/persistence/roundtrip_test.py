@@ -1,6 +1,6 @@
 """Whatever a server writes can be read back, and the copy then behaves like the original.
 
-The random tests run one fixed seed. `make verify NAME=durability` runs them with ever new seeds.
+The random tests run one fixed seed. `make verify SUITE=durability` runs them with ever new seeds.
 """
 import contextlib
 import random

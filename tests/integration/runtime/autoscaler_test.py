@@ -161,6 +161,7 @@ def victims_are_killed(server, control, rounds):
                 pass
 
 
+@pytest.mark.smoke
 def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
     """The pool swings between 1 and 4 loops. All replies are correct and in order, and no client is dropped."""
     options = {"runtime.priority.queue-normal": 16, "runtime.priority.queue-low": 16, "raft.fsync": "no"}
@@ -241,6 +242,7 @@ FLOOD_OPTIONS = {"runtime.scaling.storage-queue-high": 4, "runtime.scaling.stora
                  "runtime.scaling.storage-response-high-us": 10**9, "raft.fsync": "no"}
 
 
+@pytest.mark.smoke
 def test_workers_follow_the_queue(start_node):
     """A flood of slow commands makes the storage pool grow, and its end makes it shrink."""
     node = start_node(FLOOD_OPTIONS | {"runtime.scaling.shrink-sustain-ms": 200})

@@ -174,6 +174,7 @@ def open_low(server, operator):
     assert operator.command("FAULT.CLEAR") == 1
 
 
+@pytest.mark.smoke
 def test_an_open_breaker_refuses_data_commands_only(start_node):
     """An open level refuses data commands at once without running them, and aborts EXEC. Connection commands and other
     levels still work, and CONFIG SET closes the breaker.
@@ -343,6 +344,7 @@ def test_weights_starve_nobody(start_node):
     assert strict < 0.1 < 0.2 < weighted < 0.6 < even, (strict, weighted, even)
 
 
+@pytest.mark.smoke
 def test_backpressure_is_reported(start_node):
     """A queue that is shortened at run time fills up. Sockets are paused, and the statistics show it."""
     options = {"runtime.storage-threads-max": 1, "raft.fsync": "no", "runtime.breaker.enabled": "no"}
@@ -371,6 +373,7 @@ def test_backpressure_is_reported(start_node):
     assert figures["backpressure_waiting_ms"] == "0", figures
 
 
+@pytest.mark.smoke
 def test_user_priority_overrides_command_priority(start_node):
     """user-priorities sets the level of all the user's commands, even high ones. CLIENT PRIORITY still overrides it."""
     node = start_node({"runtime.priority.high-commands": "get"})

@@ -45,6 +45,7 @@ def executed(operator):
 
 
 @pytest.mark.parametrize("count", [CAPACITY // 2, 3 * CAPACITY])
+@pytest.mark.smoke
 def test_no_request_passes_an_earlier_one(start_node, count):
     node = start_node(OPTIONS)
     clients = [node.client() for _ in range(count)]

@@ -92,7 +92,7 @@ def test_the_refusal_of_an_export_names_one_that_works(client):
     assert export(client, BODY, count=5) == 60
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 def test_a_cursor_exports_a_cache_that_is_two_thirds_full():
     body, documents = b"x" * 2000, 0
@@ -131,7 +131,7 @@ def test_a_cursor_does_not_skip_a_page_whose_reply_was_refused(client):
     assert client.command(*read) == "Cursor not found"
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_an_idle_cursor_gives_way(client):
     fill(client)
     _, cursor = client.command("FT.AGGREGATE", "i", "*", "LOAD", "*", "WITHCURSOR", "COUNT", 1)

@@ -214,7 +214,7 @@ def test_on_one_node(client, chance, equivalence):
     check(Corpus(chance, client.command), [equivalence], rounds=15)
 
 
-@pytest.mark.parametrize("long", [False, pytest.param(True, marks=pytest.mark.suite("commands"))])
+@pytest.mark.parametrize("long", [False, pytest.param(True, marks=pytest.mark.suite("compatibility"))])
 def test_on_shards(start_shards, chance, long):
     shards = start_shards(shards=2, nodes=1)
     check(Corpus(chance, shards.command), EQUIVALENCES, rounds=by_depth(100, 1000) if long else 4)

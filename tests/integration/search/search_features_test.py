@@ -112,6 +112,7 @@ def check_aliases(first, second):
     assert first.command("FT.ALIASDEL", "a") == "Alias does not exist"
 
 
+@pytest.mark.smoke
 def test_three_nodes_act_as_one(start_cluster):
     cluster = start_cluster(STEADY)
     leader, (first, second) = cluster.leader(), cluster.followers()

@@ -72,7 +72,7 @@ def test_a_small_write_cannot_grow_an_index_far_beyond_maxmemory(start_node, rem
     await_recovery(node)
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_a_cache_stops_evicting_for_an_index_that_never_fits(start_node):
     def await_attempt():
         indexed = figure(node, "search_indexed_documents")
@@ -151,7 +151,7 @@ AMPLIFIERS = {
 }
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("kind", AMPLIFIERS)
 def test_one_write_to_many_indexes_kills_no_node(kind):

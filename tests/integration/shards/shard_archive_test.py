@@ -229,7 +229,7 @@ def test_an_archive_of_one_shard_grows_into_that_of_the_cluster(start_shards, ar
     assert re.findall(r"archive cluster=\d+ shard=(\d)", succeeded(ctl("check", archive / "shard-1"))) == ["1"]
 
 
-@pytest.mark.suite("limits")
+@pytest.mark.suite("stress")
 def test_a_restore_holds_only_one_shard_in_memory(start_shards, tmp_path):
     shards, shard_mb = start_shards(2), 300
     for index, server in enumerate(shards.servers):

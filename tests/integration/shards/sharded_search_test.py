@@ -158,6 +158,7 @@ def test_another_layout_gets_the_indexes_of_a_backup(start_shards, tmp_path):
     assert [server.command(*ALL) for server in copy.servers] == [all_of(20)] * 3
 
 
+@pytest.mark.smoke
 def test_permissions_hold_on_all_shards(start_shards):
     shards = start_filled(start_shards, 20)
     server = shards.leader(1)

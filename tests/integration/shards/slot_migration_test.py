@@ -63,6 +63,7 @@ def fill(server, chance):
         assert not any(isinstance(reply, RespError) for reply in client.pipeline(commands))
 
 
+@pytest.mark.smoke
 def test_all_types_arrive_with_their_latest_changes(start_shards, chance):
     shards = start_shards(balanced=False)
     source, target = shards.leader(0), shards.leader(1)

@@ -183,6 +183,7 @@ def test_restore_passes_its_further_arguments_to_the_server(tmp_path, separator)
     assert result.stdout.startswith("kiwi-server "), result
 
 
+@pytest.mark.smoke
 def test_maps_are_readable(start_node):
     node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"})
 

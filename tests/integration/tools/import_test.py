@@ -269,6 +269,7 @@ def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
     expect_same_contents(node, reference)
 
 
+@pytest.mark.smoke
 def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_reference):
     reference = start_reference(NO_DELAY)
     source = reference.client()
@@ -408,7 +409,7 @@ def test_a_node_of_kiwi_is_not_mistaken_for_its_cluster(cluster, start_cluster):
         assert run.process.wait(60) == 2 and "may lack its last writes" in run.said(), run.said()
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluster):
     acknowledged = dict.fromkeys(cluster.servers, 0)
 
@@ -429,7 +430,7 @@ def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluste
     assert {server: int(client.command("GET", f"n{server.id}")) for server in cluster.servers} == acknowledged
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_a_source_that_falls_silent_fails_the_import(node, start_reference):
     reference = start_reference(NO_DELAY)
     with Import(node, reference) as run:
@@ -704,7 +705,7 @@ def test_a_source_that_a_failover_has_demoted_is_not_cut_over(node, start_refere
         assert run.cut_over() != 0, run.said()
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_a_cutover_waits_for_a_busy_source(node, start_reference):
     reference = start_reference({**NO_DELAY, "busy-reply-threshold": 10})
     with Import(node, reference, "--cutover", "--no-watch") as run, reference.client() as busy:

@@ -90,7 +90,7 @@ def test_a_large_document_is_imported_whole(node, start_node):
     assert node.command("DEBUG", "DIGEST-VALUE", "k") == source.command("DEBUG", "DIGEST-VALUE", "k")
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_the_documents_of_kvrocks_are_imported(node):
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder])

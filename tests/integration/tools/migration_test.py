@@ -23,7 +23,7 @@ from testing.wait import join_all, wait_until
 HOUR_MS = 3600_000
 FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
 
-pytestmark = pytest.mark.suite("clients")
+pytestmark = pytest.mark.suite("applications")
 
 
 def start_peer(peer, args=None):

@@ -27,6 +27,7 @@ def expect_equal(server, replica):
     assert not found, found
 
 
+@pytest.mark.smoke
 def test_a_redis_server_follows(node, start_reference):
     replica = start_reference()
     client, generator = redis_diff.Client(node.port, 2), Generator(7)
@@ -48,6 +49,7 @@ def test_a_redis_server_follows(node, start_reference):
 
 
 @pytest.mark.parametrize("engine", LOG_ENGINES)
+@pytest.mark.smoke
 def test_every_engine_sends_its_data(start_node, engine):
     node = start_node({"storage.backend": engine})
     value = random.Random(1).randbytes(300_000)  # It fills several rows of an engine.

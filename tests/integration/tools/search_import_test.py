@@ -88,7 +88,7 @@ def test_the_rdb_data_of_search_modules_is_skipped(node, tmp_path):
     assert node.command("KEYS", "*") == [b"k"]
 
 
-@pytest.mark.suite("clients")
+@pytest.mark.suite("applications")
 def test_the_indexes_of_kvrocks_are_imported(node):
     source = Reference(binary=paths.peer("kvrocks"))
     source.start(command=[source.binary, "--port", str(source.port), "--bind", "127.0.0.1", "--dir", source.folder])

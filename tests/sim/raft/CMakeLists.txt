@@ -14,6 +14,7 @@ endfunction()
 kiwi_simulator(kiwi-sim main.cc)
 add_test(NAME sim COMMAND kiwi-sim --seeds 1500 --events 5000 --report)
 add_test(NAME sim_replays COMMAND kiwi-sim --seeds 50 --events 5000 --twice)
+set_tests_properties(sim sim_replays PROPERTIES LABELS smoke)
 
 # Only this program contains the planted bugs of mutants.h. The simulator or a scenario must find each.
 kiwi_simulator(kiwi-sim-mutants EXCLUDE_FROM_ALL mutants_main.cc ../../unit/raft/core/script.cc

@@ -1,4 +1,4 @@
-// `make verify NAME=durability` tests these functions under power cuts.
+// `make verify SUITE=durability` tests these functions under power cuts.
 #include "storage/fs/filesystem.h"
 
 #include <gtest/gtest.h>
