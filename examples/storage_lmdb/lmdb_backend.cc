@@ -22,6 +22,7 @@
 
 #include "base/hash.h"
 #include "base/mutex.h"
+#include "storage/fs/file_faults.h"
 #include "storage/fs/filesystem.h"
 #include "storage/kv/bounded_iterator.h"
 #include "storage/kv/factory.h"
@@ -208,6 +209,7 @@ class LmdbEngine final : public DiskEngine {
   ~LmdbEngine() override { mdb_env_close(db_.env); }
 
   Status Open(const std::string& path) {
+    path_ = path;
     KIWI_RETURN_IF_ERROR(FromLmdb(mdb_env_create(&db_.env)));
     KIWI_RETURN_IF_ERROR(FromLmdb(mdb_env_set_mapsize(db_.env, kMapBytes)));
     KIWI_RETURN_IF_ERROR(FromLmdb(mdb_env_set_maxreaders(db_.env, kReadersMax)));
@@ -224,6 +226,8 @@ class LmdbEngine final : public DiskEngine {
   }
 
   Status Write(const WriteOptions&, WriteBatch* batch) override {
+    KIWI_RETURN_IF_ERROR(InjectIntoGrowth(path_, batch->SizeBytes()));
+    KIWI_RETURN_IF_ERROR(InjectIntoSync(path_));
     MDB_txn* txn = nullptr;
     KIWI_RETURN_IF_ERROR(FromLmdb(mdb_txn_begin(db_.env, nullptr, 0, &txn)));
     for (const LmdbBatch::Op& op : static_cast<LmdbBatch*>(batch)->ops()) {
@@ -322,6 +326,7 @@ class LmdbEngine final : public DiskEngine {
     return {StatusCode::kCorruption, "data.mdb: some keys are lost"};
   }
 
+  std::string path_;
   Database db_;
 };
 

@@ -27,11 +27,13 @@
 
 #include "base/hash.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "base/status.h"
 #include "cluster/shards/core/slots.h"
 #include "config/command_line.h"
 #include "config/config.h"
 #include "ctl/cluster_client.h"
+#include "ctl/findings.h"
 #include "ctl/output.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
@@ -308,8 +310,8 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Waits until `cluster` has a leader, and returns the leader's RAFT.STATUS. With `any`, returns the
-// status of the first node that answers instead.
+// Waits until `cluster` has a leader that reaches all members, and returns its RAFT.STATUS. With
+// `any`, returns the status of the first node that answers instead.
 Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
                           bool any, const sigset_t& signals, std::vector<Node>* nodes,
                           Clock* clock) {
@@ -326,7 +328,10 @@ Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptio
     ClusterClient client(cluster, clock);
     Result<Value> status = any ? client.SendToAny({"RAFT.STATUS"}) : client.Status(false);
     const bool refused = status.status().code() == StatusCode::kInvalidArgument;
-    if (status.ok() || refused || clock->MonotonicNs() > deadline_ns) return status;
+    const bool complete =
+        status.ok() && (any || std::ranges::all_of((*status)["members"].items, IsReachable));
+    if (complete || refused || clock->MonotonicNs() > deadline_ns) return status;
+    runtime::Pause(20ms);
   }
 }
 

@@ -182,11 +182,13 @@ constexpr Forwarder kRaftForwarders[] = {
 constexpr Forwarder kSkipPoison = {"", "", "RAFT.SKIP_POISON", Recipient::kLeader, "",
                                    1,  1,  PreviewSkipPoison};
 constexpr Forwarder kFaultForwarders[] = {
-    {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
-     kMany},
-    {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode},
-    {"clear", "Clear one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode, "[ID]", 0, 1},
-    {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1},
+    {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode,
+     "KIND [ARGUMENT...] [node ID] [for MS]", 1, kMany},
+    {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode, "[node ID]", 0, 2},
+    {"clear", "Clear one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode,
+     "[ID] [node ID|*]", 0, 3},
+    {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT] [node ID]",
+     0, 3},
 };
 constexpr Forwarder kShardForwarders[] = {
     {"drain", "Mark a shard to be drained of its slots, or cancel that", "SHARD DRAIN",
@@ -1183,7 +1185,8 @@ class CommandLine {
   }
 
   void AddFault() {
-    AddForwarders(&app_, "fault", "Inject faults into --node (needs fault.enabled yes)",
+    AddForwarders(&app_, "fault",
+                  "Inject faults into any node, by default --node (needs fault.enabled yes)",
                   kFaultForwarders);
   }
 

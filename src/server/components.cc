@@ -165,6 +165,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       apply_dispatcher(&engine->node(), &loops, &channel),
       search(&engine->keyspace(), &path.access, &path.admission, &peer_calls,
              &engine->node().runtime(), engine->disk().path()),
+      fault_calls(hooks.faults, &peer_calls, &engine->node(), &users),
       debug(local_node()),
       reclaimer(engine.get(), &path.reads, &path.memory.evictor(), &channel,
                 [this] {

@@ -42,6 +42,7 @@
 #include "server/conditions.h"
 #include "server/cron.h"
 #include "server/debug.h"
+#include "server/fault_calls.h"
 #include "server/faults.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
@@ -128,6 +129,7 @@ struct Components {
   request::ApplyDispatcher apply_dispatcher;
 
   search::Service search;
+  FaultCalls fault_calls;
   DebugPauses debug;
   memory::Reclaimer reclaimer;
   memory::EventTrimmer event_trimmer;

@@ -99,6 +99,9 @@ constexpr health::Kind kFileNotLoaded = {
 constexpr health::Kind kAdoptionIncomplete = {
     "adoption-incomplete", Severity::kWarning, kNoEffect,
     "recreate what is missing, and then delete adoption-notes.txt in the data directory"};
+constexpr health::Kind kFaultInjected = {
+    "fault-injected", Severity::kWarning, kNoEffect,
+    "FAULT.LIST shows when they end, and FAULT.CLEAR NODE * ends them now"};
 
 constexpr int64_t kCertificateNoticeS = int64_t{14} * 86'400;
 constexpr int64_t kThreadStallMs = 10'000;
@@ -257,6 +260,7 @@ void ServerConditions::Check(health::ConditionList& out) {
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
   out.Check(kEventsLost, parts_.engine->applier().events().fault());
   out.Check(kEventsBacklog, parts_.event_trimmer.DescribeBacklog(), {.after_ms = 1000});
+  out.Check(kFaultInjected, parts_.hooks.faults ? parts_.hooks.faults->Describe() : "");
   parts_.search.CheckConditions(out);
   parts_.recovery_job.CheckConditions(out);
   shards::CheckShardConditions(parts_.view.sharding, out);

@@ -321,6 +321,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   std::unique_ptr<Faults> faults;
   FaultOptions fault_options = config.Read(FaultRows);
   fault_options.node = options.engine.node.core.id;
+  fault_options.has_disk = !options.engine.cache_mode() || options.tier.memory_bytes != 0;
   if (fault_options.enabled) {
     faults = std::make_unique<Faults>(&SystemClock(), fault_options);
     options.engine.fault_fs = faults->fault_fs();

@@ -23,7 +23,7 @@ from run import KVROCKS, Kvrocks, find_peer
 from testing import paths
 from testing.cgroups import memory_cgroups
 from testing.resp import info, ok
-from testing.server import FAULTS, Server
+from testing.server import REAL_FAULTS, Server
 from testing.wait import wait_until
 
 MB = 1 << 20
@@ -85,7 +85,7 @@ def turn(server, keys, seconds):
 
 
 def slow_disk(seconds):
-    with Server({"storage.tier-memory": "64mb"} | FAULTS) as node, concurrent.futures.ThreadPoolExecutor(1) as pool:
+    with Server({"storage.tier-memory": "64mb"} | REAL_FAULTS) as node, concurrent.futures.ThreadPoolExecutor(1) as pool:
         def hot_p99():
             return drive(node, f"1 {GET}", keys=100, seconds=seconds, rate=2000, distribution="uniform")["p99_ms"]
 

@@ -29,10 +29,12 @@ PLANTED_DIVERGENCE = re.compile(r"fault injected .*kind\W+divergence")
 
 # For tests that only want to avoid the disk. The cache mode would otherwise evict.
 NO_DISK = {"storage.backend": "memory", "maxmemory": 0, "maxmemory-policy": "noeviction"}
-# These options enable FAULT.INJECT. The file layer keeps unsynced data in memory, so kill() acts as a power cut.
 # A cache with these options keeps 2 MB of its log for an absent member.
 SHORT_LOG = {"raft.log-max-bytes": "4mb", "raft.checkpoint-bytes": "1mb", "raft.max-entry-bytes": "1mb"}
+# These options enable FAULT.INJECT. The file layer keeps unsynced data in memory, so kill() acts as a power cut.
 FAULTS = {"fault.enabled": "yes", "fault.file-layer": "yes"}
+# With this option alone, as users set it, disk faults hit the real files.
+REAL_FAULTS = {"fault.enabled": "yes"}
 # A command that waits for an entry must then apply it by itself.
 LONE_WORKER = {"runtime.storage-threads-max": 1, "runtime.storage-reserve": "no", "runtime.storage-substitutes-max": 0}
 # With this option, a client keeps its connection when the outcome of its write is unknown.

@@ -278,7 +278,7 @@ enum class Special : uint8_t {
   kScriptShas,   // A subcommand of SCRIPT whose arguments are such SHA-1s.
   kConfigGet,    // Shows cluster settings, so it catches up with the leader if there is one.
   kSlotMap,      // Tells cluster clients which nodes serve the slots.
-  kFault,        // Controls injected faults, so it never waits for another node.
+  kFault,        // Controls injected faults, so it works without a quorum.
   kShutdown,     // Runs even while a sole voter replays its log.
   kClient,       // The CLIENT container command.
   kTrace,        // Sets the trace context for the connection's later requests.

@@ -1,5 +1,5 @@
-// Deliberate bugs, which the tests must be able to find (tests/sim/raft, kiwi-sim-mutants). They exist
-// only in test builds with KIWI_MUTANTS; otherwise KIWI_MUTANT(x) is the constant false.
+// Deliberate bugs, which the tests must be able to find (tests/sim/raft, kiwi-sim-mutants). They
+// exist only in test builds with KIWI_MUTANTS; otherwise KIWI_MUTANT(x) is the constant false.
 #pragma once
 
 // X(name, description of the bug)

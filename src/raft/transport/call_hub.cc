@@ -247,7 +247,7 @@ void CallHub::OnEstablished(Link& link) {
 void CallHub::Write(Link& link, ServiceKind bits, const Header& header,
                     std::shared_ptr<const std::string> body) {
   std::string first = Encode(header) + Encode(body->size());
-  const fault::LinkVerdict verdict{.delay_ms = faults_.ServiceDelayMs(options_.self, kNonMember)};
+  const fault::LinkVerdict verdict = faults_.EvaluateService(options_.self, kNonMember);
   SendQueue& queue = *link.queue();
   const bool queued = queue.Push(bits | kCallHead, std::move(first), verdict).ok() &&
                       queue.Push(bits | kCallBody, std::move(body), verdict).ok();

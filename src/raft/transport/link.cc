@@ -183,7 +183,7 @@ bool Link::Cut(NodeId from, NodeId to) const {
 bool Link::HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                      DelayLine<Probe>* line) {
   if (options_.faults == nullptr) return false;
-  const fault::LinkVerdict verdict{.delay_ms = options_.faults->ServiceDelayMs(from, to)};
+  const fault::LinkVerdict verdict = options_.faults->EvaluateService(from, to);
   if (!line->Wants(verdict) && !Cut(from, to)) return false;
   if (line->size() < kHeldProbesMax) line->Push({type, std::string(payload)}, verdict);
   return true;
@@ -214,7 +214,12 @@ void Link::OnInput(net::Connection& connection) {
     if (in.empty()) break;
     const Result<ParsedFrame> parsed =
         ParseFrame(in, established_ ? kFrameBytesMax : kHandshakeBytesMax);
-    if (!parsed.ok()) return CloseFor(parsed.status());
+    if (!parsed.ok()) {
+      constexpr std::string_view kTlsHandshake = "\x16\x03";
+      if (answered_ || !in.starts_with(kTlsHandshake)) return CloseFor(parsed.status());
+      return CloseFor(
+          {parsed.status().code(), "the peer speaks TLS; check tls-cluster on both nodes"});
+    }
     if (parsed->bytes == 0) {
       connection.SetReadHint(parsed->wanted);
       break;
@@ -251,6 +256,7 @@ Status Link::OnFrame(const Frame& frame) {
 }
 
 Status Link::OnHandshakeFrame(const Frame& frame) {
+  answered_ = true;
   if (stalled_) return Unexpected("a frame before the handshake was answered");
   const Result<std::string_view> content = handshake_.Read(frame);
   if (!dialed_ && frame.type == FrameType::kProof) {
@@ -444,15 +450,14 @@ void Link::Down(LinkError error, const Status& reason) {
 }
 
 void Link::OnClosed(net::Connection& /*connection*/, const Status& reason) {
-  // Add a hint to the error message. A peer that rejects this node's TLS settings cannot say why;
-  // it can only close the connection.
-  if (!down_ && dialed_ && !established_) {
-    const char* const hint = encrypted() ? " during the handshake; the peer may find that this "
-                                           "certificate is not a node's: check "
-                                           "tls.node-names there, and tls-cluster on both nodes"
-                                         : " during the handshake; check tls-cluster on both nodes";
-    Down(encrypted() ? LinkError::kHandshake : LinkError::kReset,
-         Status(StatusCode::kNetwork, std::string(reason.message()) + hint));
+  // A peer that rejects this node's certificate cannot say why. It closes the connection after the
+  // TLS handshake, and before its first frame.
+  if (!down_ && dialed_ && encrypted() && !answered_) {
+    Down(LinkError::kHandshake,
+         Status(StatusCode::kNetwork,
+                std::string(reason.message()) +
+                    " during the handshake; the peer may find that this "
+                    "certificate is not a node's: check tls.node-names there"));
   }
   if (!down_) Down(LinkError::kReset, reason);
   connection_ = nullptr;

@@ -173,6 +173,7 @@ class Link final : public net::Connection::Handler {
   PeerIdentity identity_;
   Refusal refusal_ = Refusal::kOther;
   Refusal told_ = Refusal::kOther;
+  bool answered_ = false;  // A frame of the handshake has arrived.
   bool established_ = false;
   bool down_ = false;
   bool evicted_ = false;

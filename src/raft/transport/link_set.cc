@@ -120,8 +120,7 @@ void LinkSet::OnLinkMessage(Link& link, Message&& message) {
   if (!IsCurrent(record)) return;
   if (!context_.faults.active() && held_count_ == 0)
     return context_.handler->OnMessage(std::move(message));
-  const fault::LinkVerdict verdict =
-      context_.faults.Evaluate(message.from, message.to, MessageTypeName(message.type));
+  const fault::LinkVerdict verdict = context_.faults.Evaluate(message.from, message.to);
   if (verdict.drop) return;
   Incoming incoming{.is_message = true, .message = std::move(message), .payload = {}};
   if (verdict.duplicate) DelayOrDeliver(record, Incoming(incoming), verdict);
@@ -135,7 +134,7 @@ void LinkSet::OnLinkService(Link& link, ServiceKind kind, std::string&& payload)
     return context_.handler->OnService(link.peer(), kind, std::move(payload));
   if (Cut(link)) return link.Close(LinkError::kReset, CutByFault());
   DelayOrDeliver(record, {.message = {}, .kind = kind, .payload = std::move(payload)},
-                 {.delay_ms = context_.faults.ServiceDelayMs(link.peer(), context_.options.self)});
+                 context_.faults.EvaluateService(link.peer(), context_.options.self));
 }
 
 void LinkSet::DelayOrDeliver(Record& record, Incoming&& incoming,

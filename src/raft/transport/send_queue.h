@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
@@ -30,48 +31,55 @@ namespace kiwi::raft {
 template <typename T>
 class DelayLine {
  public:
-  bool empty() const { return held_.empty(); }
-  size_t size() const { return held_.size(); }
+  bool empty() const { return size() == 0; }
+  size_t size() const { return in_order_.size() + reordered_.size(); }
   // Returns true if a message with this verdict must go through the delay line (Push), either
   // because it is delayed itself or because it must not overtake a delayed message.
   bool Wants(const fault::LinkVerdict& verdict) const {
-    return verdict.delay_ms > 0 || in_order_ > 0;
+    return verdict.delay_ms > 0 || !in_order_.empty();
   }
   void Push(T item, const fault::LinkVerdict& verdict) {
-    int64_t due = SystemClock().MonotonicNs() + verdict.delay_ms * 1'000'000;
-    if (!verdict.reorder) {
-      due = last_due_ns_ = in_order_ > 0 ? std::max(due, last_due_ns_) : due;
-      ++in_order_;
+    const int64_t due_ns = SystemClock().MonotonicNs() + verdict.delay_ms * 1'000'000;
+    if (verdict.reorder) {
+      reordered_.emplace(due_ns, Held{std::move(item), verdict, due_ns});
+    } else {
+      in_order_.push_back({std::move(item), verdict, due_ns});
     }
-    held_.emplace(due, Held{std::move(item), !verdict.reorder});
   }
-  // Takes the next item if it is due, and otherwise schedules a wake-up of `loop`. Call on that
+  // Takes the next item that is due, and otherwise schedules a wake-up of `loop`. Call on that
   // loop's thread in each iteration.
   bool PopDue(net::Loop& loop, T* item) {
-    if (held_.empty()) return false;
-    if (const int64_t due_ns = held_.begin()->first; due_ns > SystemClock().MonotonicNs()) {
-      loop.WakeAt(due_ns);
-      return false;
+    if (!in_order_.empty() && TakeIfDue(loop, in_order_.front(), item)) {
+      in_order_.pop_front();
+      return true;
     }
-    Held& held = held_.begin()->second;
-    if (held.in_order) --in_order_;
-    *item = std::move(held.item);
-    held_.erase(held_.begin());
+    if (reordered_.empty() || !TakeIfDue(loop, reordered_.begin()->second, item)) return false;
+    reordered_.erase(reordered_.begin());
     return true;
   }
   void Clear() {
-    held_.clear();
-    in_order_ = 0;
+    in_order_.clear();
+    reordered_.clear();
   }
 
  private:
   struct Held {
     T item;
-    bool in_order;
+    fault::LinkVerdict verdict;
+    int64_t due_ns;
   };
-  std::multimap<int64_t, Held> held_;  // by due time; equal times keep their order
-  size_t in_order_ = 0;
-  int64_t last_due_ns_ = 0;
+
+  static bool TakeIfDue(net::Loop& loop, Held& held, T* item) {
+    if (held.due_ns > SystemClock().MonotonicNs() && !held.verdict.lifted()) {
+      loop.WakeAt(held.due_ns);
+      return false;
+    }
+    *item = std::move(held.item);
+    return true;
+  }
+
+  std::list<Held> in_order_;
+  std::multimap<int64_t, Held> reordered_;  // by due time
 };
 
 // Limits the bytes that have been sent but not yet processed by the peer. Bytes are counted before

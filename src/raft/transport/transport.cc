@@ -352,8 +352,7 @@ void Transport::Impl::Send(Message message, bool prefers_data_link) {
   const bool data =
       UsesDataLink(message.type) || (prefers_data_link && UsesEitherLink(message.type) &&
                                      peer->queue(QueueUse::kData) != nullptr);
-  const fault::LinkVerdict verdict =
-      faults_.Evaluate(options_.self, to, MessageTypeName(message.type));
+  const fault::LinkVerdict verdict = faults_.Evaluate(options_.self, to);
   const std::shared_ptr<SendQueue> queue =
       peer->queue(data ? QueueUse::kData : QueueUse::kMessages);
   // Drop the message without OnUnreachable, to simulate a loss that the sender does not notice.
@@ -388,8 +387,7 @@ Status Transport::Impl::SendService(NodeId to, ServiceKind kind, std::string pay
   if (queue == nullptr || faults_.Partitioned(options_.self, to)) {
     return Status(StatusCode::kNetwork, "not connected to node " + std::to_string(to));
   }
-  fault::LinkVerdict verdict;
-  verdict.delay_ms = faults_.ServiceDelayMs(options_.self, to);
+  const fault::LinkVerdict verdict = faults_.EvaluateService(options_.self, to);
   KIWI_RETURN_IF_ERROR(queue->Push(kind, std::move(payload), verdict));
   WakeFor((kind & kServiceData) != 0);
   return Status::Ok();

@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "storage/fs/file_faults.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
@@ -68,11 +69,11 @@ class SystemBlockFile final : public BlockFile {
     const bool all_synced =
         cached_writes_.load(std::memory_order_relaxed) == synced_.load(std::memory_order_acquire);
     if (sync && direct_ && all_synced) {
-      return WriteBlocks(direct_fd_.get(), offset, blocks) ? Confirm() : Fail("write");
+      KIWI_RETURN_IF_ERROR(Note(InjectIntoSync(path_)));
+      return WriteBlocks(direct_fd_.get(), offset, blocks) ? Confirm() : FailWrite();
     }
     if (cached_fd_.get() < 0) cached_fd_.Reset(open(path_.c_str(), O_RDWR | O_CLOEXEC));
-    if (cached_fd_.get() < 0 || !WriteBlocks(cached_fd_.get(), offset, blocks))
-      return Fail("write");
+    if (cached_fd_.get() < 0 || !WriteBlocks(cached_fd_.get(), offset, blocks)) return FailWrite();
     cached_writes_.fetch_add(1, std::memory_order_release);
     if (sync) return Sync();
     WriteBehind(offset, offset + blocks.size());
@@ -86,13 +87,14 @@ class SystemBlockFile final : public BlockFile {
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
     const uint64_t writes = cached_writes_.load(std::memory_order_acquire);
     if (writes == synced_.load(std::memory_order_relaxed)) return {};
-    if (fdatasync(cached_fd_.get()) != 0) return Fail("sync");
+    KIWI_RETURN_IF_ERROR(Note(SyncData(cached_fd_.get(), path_)));
     KIWI_RETURN_IF_ERROR(Confirm());
     synced_.store(writes, std::memory_order_release);
     return {};
   }
 
   Status Read(uint64_t offset, size_t size, char* out) const override {
+    InjectIntoRead(path_);
     const int fd = (direct_ ? direct_fd_ : cached_fd_).get();
     while (size > 0) {
       const ssize_t n = pread(fd, out, size, static_cast<off_t>(offset));
@@ -119,19 +121,16 @@ class SystemBlockFile final : public BlockFile {
     (void)posix_fadvise(direct_fd_.get(), 0, 0, POSIX_FADV_DONTNEED);
   }
 
-  Status Fail(const std::string& what) {
-    const Status status = FileError(what, path_);
-    failed_.store(true, std::memory_order_release);
-    return status;
-  }
-
-  // Uses ConfirmSync to verify that a sync really made the data durable. This is needed because the
-  // first write to a reserved block changes metadata, and so depends on the file system's journal.
-  Status Confirm() {
-    Status status = ConfirmSync(folder_);
+  // Makes all later writes and syncs fail if `status` is an error.
+  Status Note(Status status) {
     if (!status.ok()) failed_.store(true, std::memory_order_release);
     return status;
   }
+  Status FailWrite() { return Note(FileError("write", path_)); }
+
+  // Uses ConfirmSync to verify that a sync really made the data durable. This is needed because the
+  // first write to a reserved block changes metadata, and so depends on the file system's journal.
+  Status Confirm() { return Note(ConfirmSync(folder_)); }
 
   // Starts writeback early, so that the next sync has little left to do.
   void WriteBehind(uint64_t offset, uint64_t end) {
@@ -176,19 +175,20 @@ class UnfinishedFile {
 
   Status Fill(uint64_t size, BlockFolder::Blocks blocks) {
     if (fd_ < 0) return FileError("create", path_);
+    KIWI_RETURN_IF_ERROR(InjectIntoGrowth(path_, size));
     if (blocks == BlockFolder::Blocks::kReserved) {
       errno = posix_fallocate(fd_, 0, static_cast<off_t>(size));
-      return errno == 0 && fsync(fd_) == 0 ? Status() : FileError("reserve space for", path_);
+      return errno == 0 ? SyncFile(fd_, path_) : FileError("reserve space for", path_);
     }
     const std::string zeros(std::min<uint64_t>(size, kFillBytes), '\0');
     for (uint64_t done = 0; done < size;) {
       const uint64_t part = std::min<uint64_t>(size - done, zeros.size());
-      if (!WriteBlocks(fd_, done, std::string_view(zeros).substr(0, part)) || fdatasync(fd_) != 0) {
+      if (!WriteBlocks(fd_, done, std::string_view(zeros).substr(0, part)))
         return FileError("write", path_);
-      }
+      KIWI_RETURN_IF_ERROR(SyncData(fd_, path_));
       done += part;
     }
-    return fsync(fd_) == 0 ? Status() : FileError("sync", path_);
+    return SyncFile(fd_, path_);
   }
   Status Rename(const std::string& to) {
     if (std::rename(path_.c_str(), to.c_str()) != 0) return FileError("rename", path_);

@@ -19,7 +19,6 @@
 // files while a FaultInjectionFs manages them.
 #pragma once
 
-#include <chrono>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -30,80 +29,9 @@
 #include "base/mutex.h"
 #include "base/random.h"
 #include "base/status.h"
+#include "storage/fs/file_faults.h"
 
 namespace kiwi::storage {
-
-// --- faults ---
-//
-// The faults of a FaultInjectionFs. Thread-safe. Counts such as `nth` start at the call that sets
-// the fault. A value of 0, an empty string or "off" turns a fault off.
-
-class FileFaults {
- public:
-  enum class SyncOutcome { kDone, kFails, kLies };
-
-  explicit FileFaults(uint64_t seed) : random_(seed) {}
-
-  // Restricts the faults of syncs and reads to files whose path contains `text`, for example
-  // ".log".
-  void OnlyPathsWith(std::string text);
-  // Makes `count` consecutive syncs fail, starting with the nth sync from now.
-  void FailSync(uint64_t nth, uint64_t count = 1);
-  void FailAllSyncs(bool on);
-  // LieAboutSync makes the nth sync from now report success without making anything durable.
-  // LieAboutAllSyncs does that for every sync.
-  void LieAboutSync(uint64_t nth);
-  void LieAboutAllSyncs(bool on);
-  // Appends fail with kNoSpace after this many more bytes.
-  void LimitSpace(uint64_t bytes_left);
-  void UnlimitSpace();
-  void SlowSyncs(std::chrono::milliseconds delay);
-  void SlowReads(std::chrono::milliseconds delay);
-  // Makes each read flip one bit with a probability of 1 / `one_in`.
-  void FlipReadBits(uint64_t one_in);
-  void Clear();
-
-  // Sets a fault by name, for FAULT.DISK. Examples: "fail-sync" 3, "fail-all-syncs" 1, "lie-sync"
-  // 2, "lie-all-syncs" 1, "space-left" 4096 (or "off"), "slow-sync-ms" 50, "slow-read-ms" 5,
-  // "flip-reads" 100, "paths" .log, "clear" "". For an unknown name, returns kInvalidArgument with
-  // a message that lists the valid names.
-  Status Set(std::string_view fault, std::string_view value);
-
-  uint64_t syncs() const;  // all requested syncs, whatever their result
-
-  // Called by FaultInjectionFs before it syncs `path`. Applies the delay of SlowSyncs, and returns
-  // the outcome that the sync should have.
-  SyncOutcome BeforeSync(std::string_view path);
-  // Returns how many of `bytes` still fit under LimitSpace, and counts them as used.
-  uint64_t TakeSpace(uint64_t bytes);
-  void BeforeRead(std::string_view path);  // Applies the delay of SlowReads.
-  void AfterRead(std::string_view path, char* bytes, size_t size);
-
- private:
-  struct Window {
-    uint64_t first = 0;  // Countdown to the first affected sync; 1 means the next sync.
-    uint64_t count = 0;
-    bool all = false;
-
-    bool Take();
-  };
-
-  bool Concerns(std::string_view path) const KIWI_REQUIRES(mu_);
-
-  mutable Mutex mu_;
-  std::string paths_ KIWI_GUARDED_BY(mu_);
-  Window fail_ KIWI_GUARDED_BY(mu_);
-  Window lie_ KIWI_GUARDED_BY(mu_);
-  bool space_limited_ KIWI_GUARDED_BY(mu_) = false;
-  uint64_t space_left_ KIWI_GUARDED_BY(mu_) = 0;
-  std::chrono::milliseconds sync_delay_ KIWI_GUARDED_BY(mu_){0};
-  std::chrono::milliseconds read_delay_ KIWI_GUARDED_BY(mu_){0};
-  uint64_t flip_one_in_ KIWI_GUARDED_BY(mu_) = 0;
-  uint64_t syncs_ KIWI_GUARDED_BY(mu_) = 0;
-  Random random_ KIWI_GUARDED_BY(mu_);
-};
-
-// --- the file system ---
 
 class FaultInjectionFs {
  public:

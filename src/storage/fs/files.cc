@@ -22,6 +22,7 @@
 
 #include "base/memory_usage.h"
 #include "base/mutex.h"
+#include "storage/fs/file_faults.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
@@ -63,13 +64,14 @@ class SystemWriter final : public FileWriter {
   bool opened() const { return fd_.get() >= 0; }
 
   Status Append(std::string_view bytes) override {
+    KIWI_RETURN_IF_ERROR(InjectIntoGrowth(path_, bytes.size()));
     written_ += std::ssize(bytes);
     return WriteAll(fd_.get(), bytes, path_);
   }
   // Remembers the first failure: the kernel reports it only once, so a later sync could succeed
   // although data are lost.
   Status Sync() override {
-    if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = FileError("sync", path_);
+    if (failure_.ok()) failure_ = SyncData(fd_.get(), path_);
     if (failure_.ok()) synced_ = written_;
     return failure_;
   }
@@ -87,6 +89,7 @@ class SystemWriter final : public FileWriter {
 
 // Fills `out`, unless the file ends first. Returns the number of bytes read.
 Result<size_t> ReadAtOffset(int fd, uint64_t offset, std::span<char> out, const std::string& path) {
+  InjectIntoRead(path);
   size_t done = 0;
   while (done < out.size()) {
     const ssize_t n =
@@ -419,6 +422,7 @@ constexpr size_t kProbeChunk = size_t{64} << 10;
 Status WriteProbe(const std::string& path, uint64_t bytes) {
   const Descriptor file(OpenFile(path, O_WRONLY | O_CREAT | O_TRUNC));
   if (file.get() < 0) return DiskError(path);
+  KIWI_RETURN_IF_ERROR(InjectIntoGrowth(path, bytes));
   const std::string chunk(kProbeChunk, 'p');
   while (bytes > 0) {
     const ssize_t n = write(file.get(), chunk.data(), std::min<uint64_t>(bytes, chunk.size()));
@@ -426,7 +430,7 @@ Status WriteProbe(const std::string& path, uint64_t bytes) {
     if (n < 0) return DiskError(path);
     bytes -= static_cast<uint64_t>(n);
   }
-  return fsync(file.get()) == 0 ? Status() : DiskError(path);
+  return SyncFile(file.get(), path);
 }
 
 Status WriteProbe(FaultInjectionFs* fault_fs, uint64_t session, const std::string& path,
@@ -502,8 +506,8 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
   }
   const Descriptor file(OpenFile(path, O_WRONLY));
   if (file.get() < 0) return DiskError(path);
-  const bool done = ftruncate(file.get(), static_cast<off_t>(size)) == 0 && fsync(file.get()) == 0;
-  return done ? Status() : DiskError(path);
+  if (ftruncate(file.get(), static_cast<off_t>(size)) != 0) return DiskError(path);
+  return SyncFile(file.get(), path);
 }
 
 Status DiskFiles::SyncAll() const {

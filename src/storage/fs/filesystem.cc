@@ -16,6 +16,8 @@
 #include <filesystem>
 #include <utility>
 
+#include "storage/fs/file_faults.h"
+
 namespace kiwi::storage {
 namespace {
 
@@ -46,7 +48,7 @@ fs::path WithoutTrailingSlash(const fs::path& path) {
 
 Status SyncPath(const std::string& path, int flags) {
   const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | flags));
-  return fd.get() >= 0 && fsync(fd.get()) == 0 ? Status() : WriteError("sync", path);
+  return fd.get() >= 0 ? SyncFile(fd.get(), path) : WriteError("sync", path);
 }
 
 // Syncs a file, or a directory with all its contents.
@@ -104,6 +106,16 @@ Status WriteAll(int fd, std::string_view bytes, const std::string& path) {
     bytes.remove_prefix(static_cast<size_t>(n));
   }
   return {};
+}
+
+Status SyncFile(int fd, const std::string& path) {
+  KIWI_RETURN_IF_ERROR(InjectIntoSync(path));
+  return fsync(fd) == 0 ? Status() : WriteError("sync", path);
+}
+
+Status SyncData(int fd, const std::string& path) {
+  KIWI_RETURN_IF_ERROR(InjectIntoSync(path));
+  return fdatasync(fd) == 0 ? Status() : WriteError("sync", path);
 }
 
 // --- Paths ---
@@ -171,7 +183,7 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path) {
   if (statvfs(path.c_str(), &disk) != 0) return FileError("find the disk of", path);
   if (disk.f_blocks == 0) return Status(StatusCode::kIo, "the disk of " + path + " has no size");
   return DiskSpace{.total_bytes = uint64_t{disk.f_blocks} * disk.f_frsize,
-                   .free_bytes = uint64_t{disk.f_bavail} * disk.f_frsize};
+                   .free_bytes = DiskFaults().SpaceLeftOf(uint64_t{disk.f_bavail} * disk.f_frsize)};
 }
 
 // --- Changes ---
@@ -352,8 +364,13 @@ Status NewFile::CreatePartial() {
   }
 }
 
+Status NewFile::Append(std::string_view bytes) {
+  KIWI_RETURN_IF_ERROR(InjectIntoGrowth(partial_, bytes.size()));
+  return WriteAll(fd_.get(), bytes, partial_);
+}
+
 Status NewFile::Commit() {
-  if (fsync(fd_.get()) != 0) return WriteError("sync", partial_);
+  KIWI_RETURN_IF_ERROR(SyncFile(fd_.get(), partial_));
   const char* const from = partial_.c_str();
   const char* const to = path_.c_str();
   if (replaces_) {

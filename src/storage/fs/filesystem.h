@@ -43,6 +43,9 @@ class Descriptor {
 
 // Writes all of `bytes` at the position of `fd`.
 Status WriteAll(int fd, std::string_view bytes, const std::string& path);
+// These call fsync and fdatasync, unless an injected fault fails them (file_faults.h).
+Status SyncFile(int fd, const std::string& path);
+Status SyncData(int fd, const std::string& path);
 
 // --- Paths ---
 
@@ -131,7 +134,7 @@ class NewFile {
   // Copies the owner, group, mode and ACL from the file `model`, if it exists. If the process may
   // not assign that owner or group, copies as much of the rest as is safe and returns an error.
   Status CopyAccess(const std::string& model);
-  Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
+  Status Append(std::string_view bytes);
   Status Commit();
   // Returns the path at which the appended bytes can be read until Commit.
   const std::string& partial_path() const { return partial_; }

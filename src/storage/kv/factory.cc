@@ -34,7 +34,7 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options) {
   }
   if (options.fault_fs != nullptr && !kind->fault_fs) {
     return Status(StatusCode::kConfig, "the " + options.name +
-                                           " backend cannot inject faults into its files: set "
+                                           " backend cannot simulate power cuts: set "
                                            "fault.file-layer to no");
   }
   KIWI_RETURN_IF_ERROR(CreateDirectories(options.path));

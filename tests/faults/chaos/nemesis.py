@@ -36,9 +36,8 @@ def inject(node, fault, **values):
 def clear(node):
     """Clears all faults of a running node. It repeats, because an injection may arrive late."""
     def cleared():
-        replies = [node.ask("FAULT.CLEAR"), node.ask("FAULT.DISK", "clear", 1), node.ask("FAULT.LIST")]
-        disk_is_clear = replies[1] == "OK" or node.args.get("fault.file-layer") == "no"
-        return not node.alive() or (disk_is_clear and replies[2] == [])
+        node.ask("FAULT.CLEAR")
+        return not node.alive() or node.ask("FAULT.CLEAR") == 0
     wait_until(f"node {node.id} has no faults", cleared, pause=0.05)
 
 

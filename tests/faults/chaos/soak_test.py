@@ -19,7 +19,7 @@ from testing.ctl import Background, ctl
 from testing.events import add_rule
 from testing.load_balancer import LoadBalancer
 from testing.mixed_load import MixedLoad
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.upgrades import HOLD, LEVEL, next_build, restart_with
 from testing.wait import wait_until
 
@@ -120,7 +120,7 @@ def assert_restores(leader, archive):
 def test_a_cluster_serves_for_a_long_time(start_cluster, seed, pytestconfig, tmp_path):
     period = (pytestconfig.option.seconds or 1800) / len(SCHEDULE)
     # The level is pinned, because there is no kiwi-ctl of the next level.
-    cluster = start_cluster({"fault.enabled": "yes", HOLD: LEVEL}, metrics=True, tls=True)
+    cluster = start_cluster({**FAULTS, HOLD: LEVEL}, metrics=True, tls=True)
     add_rule(cluster.wait_serving().command, "changes", "cache:", "set,expired", 1000, "VALUES")
     archive, often, usage = tmp_path / "archive", f"{period / 4:.0f}s", []
     with LoadBalancer(cluster.servers) as balancer, Background(

@@ -146,7 +146,7 @@ def test_a_partitioned_leader_serves_nobody(cluster):
     assert isinstance(reply, RespError), f"a cut-off node answered {reply}"
     for node in others:
         assert node.command("FAULT.CLEAR") == 2
-        assert node.command("FAULT.LIST") == []
+        assert node.command("FAULT.LIST", "NODE", node.id) == []
     cluster.wait_serving()
 
 

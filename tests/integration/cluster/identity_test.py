@@ -9,7 +9,7 @@ from testing.ctl import ctl, succeeded
 from testing.exposition import health, scrape
 from testing.ports import free_port
 from testing.resp import RespError, fetch_backup, ok
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.suites import slow_except
 from testing.wait import wait_until
 
@@ -145,7 +145,7 @@ def test_replace_moves_a_member_to_an_uninitialized_node(cluster):
 
 @pytest.mark.slow
 def test_replace_keeps_the_disk_of_a_node_that_asks_meanwhile(start_cluster):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
+    cluster = start_cluster(STEADY | FAULTS)
     leader, (old, other) = cluster.leader(), cluster.followers()
     ok(leader.command("SET", "key", "kept"))
     old.kill()
@@ -225,7 +225,7 @@ def fenced(cluster, node):
 
 @pytest.mark.parametrize("cause", [uninitialized, waiting, needs_recovery, fenced])
 def test_each_state_has_one_name_everywhere(start_cluster, cause):
-    cluster, state = start_cluster(STEADY | {"fault.enabled": "yes"}, metrics=True), cause.__name__.replace("_", "-")
+    cluster, state = start_cluster(STEADY | FAULTS, metrics=True), cause.__name__.replace("_", "-")
     node = cluster.leader() if cause is needs_recovery else cluster.followers()[0]
     assert "generation 1," in succeeded(ctl("status", node=node))
     assert list(scrape(node.metrics_port)["kiwi_raft_generation"].samples.values()) == [1]

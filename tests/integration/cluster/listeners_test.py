@@ -10,7 +10,7 @@ from testing.server import FAULTS, NO_DISK, SHORT_LOG
 from testing.wait import wait_until
 
 # With these timeouts, a busy machine causes no election, fails no request and closes no listener.
-PATIENT = {ELECTION: 20_000, "fault.enabled": "yes", "raft.leader-wait-ms": 60_000}
+PATIENT = {ELECTION: 20_000, **FAULTS, "raft.leader-wait-ms": 60_000}
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succe
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import encode, error_of, ok
-from testing.server import PROCESS_SECONDS
+from testing.server import FAULTS, PROCESS_SECONDS
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.probed(writes=False)
@@ -138,7 +138,7 @@ def test_a_plan_that_has_waited_does_not_end_a_later_generation(node):
 
 
 def test_a_majority_that_may_have_lost_the_end_of_its_log_continues(start_cluster):
-    cluster = start_cluster({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
+    cluster = start_cluster({"raft.fsync": "everysec", **FAULTS, "fault.boot-id": "one"})
     ok(cluster.wait_serving().command("SET", "key", 1))
     majority = [cluster.leader(), cluster.followers()[0]]
     ok(majority[0].command("RAFT.CHECKPOINT"))

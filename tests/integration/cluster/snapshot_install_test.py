@@ -72,7 +72,7 @@ def test_a_snapshot_does_not_double_the_memory(cluster):
 def test_stale_reads_see_the_old_data_or_the_new(start_cluster, engine):
     keys = 1000
     # One worker must suffice for the load and for the reads that wait for it.
-    cluster = start_cluster({"storage.backend": engine, "fault.enabled": "yes",
+    cluster = start_cluster({"storage.backend": engine, **FAULTS,
                              "runtime.storage-threads-min": 1, "runtime.storage-threads-max": 1})
     fill(cluster.wait_serving(), keys, b"o" * VALUE_BYTES)
     wait_equal(cluster.servers)
@@ -116,7 +116,7 @@ def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(start_clust
 
 
 def test_a_checkpoint_that_a_snapshot_aborts_is_no_failure(start_cluster):
-    cluster = start_cluster({"fault.enabled": "yes"})
+    cluster = start_cluster(FAULTS)
     leader = cluster.wait_serving()
     follower = cluster.followers()[0]
     fill(leader, 200, b"o" * VALUE_BYTES)

@@ -6,6 +6,7 @@ import pytest
 from testing import certificates
 from testing.cluster import STEADY, wait_equal
 from testing.resp import Client, RespError, as_dict, encode, error_of, info, ok
+from testing.server import FAULTS
 from testing.wait import wait_until
 
 LARGE = b"x" * (3 << 20)  # The value goes into the log as an upload.
@@ -14,7 +15,7 @@ STORE = "return redis.call('SET', 'secret:' .. ARGV[1], 1)"
 
 @pytest.fixture
 def cluster(start_cluster):
-    return start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 3000})
+    return start_cluster(STEADY | {**FAULTS, "raft.leader-wait-ms": 3000})
 
 
 def login(server, *credentials):
@@ -133,7 +134,7 @@ def test_requests_that_stay_allowed_run_once_and_in_order(cluster):
 
 
 def test_a_lagging_follower_checks_certificates_against_current_users(start_cluster):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 3000,
+    cluster = start_cluster(STEADY | {**FAULTS, "raft.leader-wait-ms": 3000,
                                       "tls-auth-clients-user": "CN"}, tls=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
     contexts = [certificates.shared_ca().issue(name, hosts=()).context() for name in ("deleted", "disabled", "new")]
@@ -203,7 +204,7 @@ def test_a_revoked_subscriber_of_a_lagging_follower_gets_no_later_message(cluste
 
 
 def test_a_snapshot_ends_the_logins_of_a_user_that_was_deleted_and_created_again(start_cluster):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
+    cluster = start_cluster(STEADY | FAULTS)
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(leader.command("ACL", "SETUSER", "app", "on", ">stolen", "~*", "+@all"))
     thief, operator = login(follower, "app", "stolen"), login(follower, "default", "any")
@@ -221,7 +222,7 @@ def test_a_snapshot_ends_the_logins_of_a_user_that_was_deleted_and_created_again
 
 
 def test_a_client_that_logged_in_during_a_partition_cannot_subscribe(start_cluster):
-    cluster = start_cluster({"fault.enabled": "yes", "raft.leader-wait-ms": 200})
+    cluster = start_cluster({**FAULTS, "raft.leader-wait-ms": 200})
     follower = cluster.followers()[0]
     operator = login(follower, "default", "any")
     wait_until("the follower has caught up", lambda: operator.command("GET", "a") is None)

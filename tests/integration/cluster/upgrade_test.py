@@ -13,7 +13,7 @@ from testing.documents import headings, pattern
 from testing.mixed_load import MixedLoad
 from testing.resp import RespError, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.shards import Shards, await_migration, migrate_command
 from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, feature_level, next_build, restart_with, supported_level
 from testing.wait import wait_until
@@ -198,7 +198,7 @@ def test_a_level_below_the_lowest_is_refused():
 
 def test_only_a_node_that_has_caught_up_blames_the_feature_level(start_cluster):
     """The level of a node that lags, such as a new member, may be lower than that of its cluster."""
-    args = STEADY | {HOLD: LEVEL, "fault.enabled": "yes", "raft.leader-wait-ms": 500}
+    args = STEADY | {HOLD: LEVEL, **FAULTS, "raft.leader-wait-ms": 500}
     follower = start_cluster(args, binary=next_build()).followers()[0]
     wait_until("the follower refuses the command", lambda: "needs feature level" in follower.command("NEXTSET", "k", 1))
     ok(follower.command("FAULT.INJECT", "partition"))

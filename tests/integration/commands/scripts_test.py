@@ -7,6 +7,7 @@ import pytest
 from testing.cluster import STEADY, wait_equal
 from testing.contexts import in_multi, in_script
 from testing.resp import RespError, encode, error_of, ok
+from testing.server import FAULTS
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -292,7 +293,7 @@ def test_the_messages_of_a_connection_keep_their_order_on_other_nodes(start_clus
         expected = [*range(300), 301, 303, 304]
         assert [int(subscriber.read()[2]) for _ in expected] == expected
 
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
+    cluster = start_cluster(STEADY | FAULTS)
     leader, (follower, other) = cluster.leader(), cluster.followers()
     subscriber = other.client()
     subscriber.command("SUBSCRIBE", "news")

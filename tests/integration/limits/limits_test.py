@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from testing.resp import Client, encode, info
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
 MB = 1 << 20
@@ -314,7 +314,7 @@ def test_a_long_pattern_does_not_occupy_a_worker(node):
 @pytest.mark.slow
 def test_shutdown_ends_despite_a_hanging_disk(start_node):
     """Shuts down under writes, during a checkpoint, and with a disk that hangs."""
-    node = start_node({"fault.enabled": "yes", "shutdown-timeout": 3})
+    node = start_node({**FAULTS, "shutdown-timeout": 3})
     with node.client(PATIENCE) as client:
         assert client.command("SET", "a", 1) == "OK"
         assert client.command("DEBUG", "POPULATE", 200_000, "key", 100) == "OK"

@@ -8,7 +8,7 @@ VALUE = b"v" * 100_000
 
 
 def test_writes_continue_after_the_limit_is_set_below_the_size_of_the_log(start_cluster):
-    cluster = start_cluster({"fault.enabled": "yes", "raft.checksum-interval-ms": 0, **STEADY})
+    cluster = start_cluster({**FAULTS, "raft.checksum-interval-ms": 0, **STEADY})
     leader = cluster.wait_serving()
     slow = cluster.followers()[0]
     ok(slow.command("FAULT.INJECT", "slow-disk", 60_000))

@@ -17,6 +17,7 @@ from testing.ctl import ctl, succeeded
 from testing.exposition import scrape
 from testing.ports import free_port
 from testing.resp import RespError, ok
+from testing.server import FAULTS
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
 from watched_cluster import Load, Prometheus
@@ -24,7 +25,7 @@ from watched_cluster import Load, Prometheus
 DOCS = paths.ROOT / "docs"
 RULES = DOCS / "alerts" / "kiwi.yml"
 SECONDS = 300  # for an alert to begin or to end
-OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500}
+OPTIONS = {**FAULTS, "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500}
 
 
 @contextlib.contextmanager

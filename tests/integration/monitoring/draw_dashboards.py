@@ -19,6 +19,7 @@ from matplotlib.ticker import MultipleLocator
 
 from testing import paths
 from testing.cluster import Cluster
+from testing.server import FAULTS
 from watched_cluster import Load, Prometheus
 
 FOLDER = paths.ROOT / "docs" / "grafana"
@@ -27,7 +28,7 @@ COLOURS = {"green": "#73bf69", "red": "#f2495c", "yellow": "#fade2a", "blue": "#
 STEP = 2
 NOTICE = "Not drawn by Grafana: matplotlib drew this picture from the queries of {}.json and data of a real cluster."
 NOTICE_CELLS = 2  # The notice takes this many rows of the grid.
-OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500,
+OPTIONS = {**FAULTS, "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500,
            "raft.checkpoint-entries": 20000, "runtime.priority.queue-low": 16}
 
 

@@ -38,6 +38,7 @@ KINDS = {
     "disk-stalled": (DEGRADED, READY),
     "events-backlog": (WARNING, READY),
     "events-lost": (DEGRADED, READY),
+    "fault-injected": (WARNING, READY),
     "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
     "loading": (UNAVAILABLE, UNREADY),
@@ -366,6 +367,14 @@ def test_certificates_that_expire_or_cannot_be_loaded_are_warnings(tmp_path):
     ca.issue("node")
     for name in ("certificate-expiring", "certificate-not-loaded"):
         ended(node, name)
+
+
+def test_an_injected_fault_is_a_warning():
+    node = lone_node(FAULTS)
+    ok(node.command("FAULT.INJECT", "clock-skew", 1))
+    assert "clock-skew" in shown(node, "fault-injected")["message"]
+    ok(node.command("FAULT.CLEAR"))
+    ended(node, "fault-injected")
 
 
 @pytest.mark.probed

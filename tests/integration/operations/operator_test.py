@@ -130,7 +130,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
 @pytest.mark.slow
 def test_a_follower_counts_slot_keys_linearizably(start_cluster):
     """Keys of a slot are counted at a linearizable point, however far behind the follower is."""
-    cluster = start_cluster({"cluster-enabled": "yes", "fault.enabled": "yes", **STEADY})
+    cluster = start_cluster({"cluster-enabled": "yes", **FAULTS, **STEADY})
     leader = cluster.leader()
     follower = cluster.followers()[0]
     ends = [server.args["raft.node-id"] for server in (leader, follower)]
@@ -214,7 +214,7 @@ def test_unauthenticated_connections_to_the_raft_port_do_no_harm(cluster):
 
 
 def test_a_node_refuses_faults_on_the_links_of_others(start_node):
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes"})
+    node = start_node({**FAULTS, "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes"})
     for ends in ("from 1 to 2", "from 1 to *", "from *", "from * to *"):
         assert "only its own links" in node.command("FAULT.INJECT", "partition", *ends.split())
     assert "the same node" in node.command("FAULT.INJECT", "delay", "from", 7, "to", 7)
@@ -227,7 +227,7 @@ def test_a_node_refuses_faults_on_the_links_of_others(start_node):
 def test_faults_use_configured_defaults_and_are_logged(start_node):
     """fault.enabled enables every fault, omitted arguments come from the options, and FAULT.LOG lists all events."""
     defaults = {"fault.delay-ms": "3", "fault.probability-percent": "50", "fault.clock-skew-ms": "-250"}
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes",
+    node = start_node({**FAULTS, "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes",
                        **defaults})
     with node.client() as client:
         before = time.time() * 1000

@@ -8,7 +8,7 @@ from testing import paths
 from testing.exposition import scrape
 from testing.ports import free_port
 from testing.resp import info
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
 
@@ -56,7 +56,7 @@ def test_a_closed_standard_error_does_no_harm():
 
 def test_a_slow_disk_is_reported(start_node):
     """The latency monitor, the log and the metrics all show it."""
-    args = {"fault.enabled": "yes", "latency-monitor-threshold": 100, "metrics.port": free_port()}
+    args = {**FAULTS, "latency-monitor-threshold": 100, "metrics.port": free_port()}
     node = start_node(args)
     client = node.client()
     assert client.command("FAULT.INJECT", "slow-disk", 250) >= 1

@@ -9,7 +9,7 @@ import pytest
 from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
 from testing.resp import RespError, error_of, fetch_backup, ok
-from testing.server import LOG_ENGINES, Server
+from testing.server import FAULTS, LOG_ENGINES, Server
 from testing.suites import slow_except
 from testing.wait import wait_until
 
@@ -129,7 +129,7 @@ def test_a_damaged_or_missing_backup_is_refused(tmp_path, start_node, args):
 
 
 def test_a_backup_of_a_lagging_follower_holds_all_acknowledged_writes(start_cluster, start_node, tmp_path):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 30_000})
+    cluster = start_cluster(STEADY | {**FAULTS, "raft.leader-wait-ms": 30_000})
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(follower.command("FAULT.INJECT", "delay", 300, "from", leader.id))
     ok(leader.command("SET", "acknowledged", 1))
@@ -140,7 +140,7 @@ def test_a_backup_of_a_lagging_follower_holds_all_acknowledged_writes(start_clus
 @pytest.mark.slow
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_an_isolated_node_saves_its_data_only_on_request(start_cluster, start_node, tmp_path, role):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 200})
+    cluster = start_cluster(STEADY | {**FAULTS, "raft.leader-wait-ms": 200})
     leader = cluster.wait_serving()
     isolated = leader if role == "leader" else cluster.followers()[0]
     other = next(node for node in cluster.servers if node is not isolated)

@@ -1,4 +1,4 @@
-"""A full disk and a failing fsync under load, injected through the server's file layer.
+"""A full disk and a failing fsync under load, injected into the real files and into the file layer.
 
 No acknowledged write is lost, and no refused write appears (load.py checks both). Reads continue, the error is clear,
 and writes resume when the disk recovers.
@@ -10,7 +10,7 @@ import time
 import pytest
 
 from testing.load import Writer
-from testing.server import FAULTS, LOG_ENGINES, REPORT_UNKNOWN
+from testing.server import FAULTS, LOG_ENGINES, REAL_FAULTS, REPORT_UNKNOWN
 from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
@@ -19,9 +19,14 @@ pytestmark = pytest.mark.probed
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT)"
 
 
+@pytest.fixture(params=[pytest.param(REAL_FAULTS, id="real"), pytest.param(FAULTS, id="layer")])
+def faults(request):
+    return request.param
+
+
 @pytest.fixture(params=LOG_ENGINES)
-def node(request, start_node):
-    return start_node({"raft.log-engine": request.param, "raft.fsync": "always", **FAULTS, **REPORT_UNKNOWN})
+def node(request, start_node, faults):
+    return start_node({"raft.log-engine": request.param, "raft.fsync": "always", **faults, **REPORT_UNKNOWN})
 
 
 @pytest.fixture

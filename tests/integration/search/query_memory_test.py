@@ -3,7 +3,7 @@ import pytest
 
 from testing.cgroups import memory_cgroups
 from testing.resp import RespError, error_of, info, ok
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
 CREATE = ("FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC")
@@ -141,7 +141,7 @@ def test_an_idle_cursor_gives_way(client):
 
 
 def test_a_query_leaves_a_document_that_does_not_fit_to_the_indexer(start_node):
-    node = start_node({"fault.enabled": "yes"})
+    node = start_node(FAULTS)
     ok(node.command("FT.CREATE", "i", "SCHEMA", *(word for n in range(100) for word in ("t", "AS", f"f{n}", "TAG"))))
     await_indexer(node)
     ok(node.command("FAULT.INJECT", "stalled-indexer"))

@@ -5,6 +5,7 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.resp import encode, error_of, ok
+from testing.server import FAULTS
 from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 
 
@@ -76,7 +77,7 @@ def test_a_cursor_cannot_be_read_under_the_name_of_another_index(node, client):
 
 @pytest.mark.parametrize("race", ["replaced", "revoked"])
 def test_a_change_is_checked_at_its_position_in_the_log(start_cluster, race):
-    cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
+    cluster = start_cluster(STEADY | FAULTS)
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
     admin = leader.client()
     admin.pipeline([create("i", "own:"), create("j", "own:")])

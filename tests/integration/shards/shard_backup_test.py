@@ -10,6 +10,7 @@ import pytest
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, info, ok
+from testing.server import FAULTS
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.suites import slow_except
 from testing.wait import wait_until
@@ -202,7 +203,7 @@ def test_a_restore_needs_no_password_and_revives_none(start_shards, folder, lost
 
 
 def test_a_clock_jump_blocks_no_migration_after_a_restore(start_shards, folder):
-    shards = start_shards(2, args={"fault.enabled": "yes"})
+    shards = start_shards(2, args=FAULTS)
     first, second = shards.servers
     succeeded(ctl("backup", folder, node=first))
     ok(second.command("FAULT.INJECT", "clock-skew", 31_000_000_000))

@@ -5,6 +5,7 @@ import pytest
 
 from testing.cluster import STEADY, wait_equal
 from testing.resp import RespError, info, ok
+from testing.server import FAULTS
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
 
@@ -97,7 +98,7 @@ def test_all_types_arrive_with_their_latest_changes(start_shards, chance):
 
 @pytest.mark.slow
 def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards):
-    shards = start_shards(balanced=False, args={"fault.enabled": "yes"})
+    shards = start_shards(balanced=False, args=FAULTS)
     source, target = shards.leader(0), shards.leader(1)
     ok(source.command("SET", "{t}key", "x" * (2 << 20)))
 

@@ -18,6 +18,7 @@ from testing.ctl import ctl, ctl_command, refusal, succeeded
 from testing.keys import KEY_FILE
 from testing.ports import free_port
 from testing.resp import Client, ok
+from testing.server import FAULTS
 from testing.shards import raft_address, start_uninitialized
 from testing.suites import slow_except
 from testing.wait import wait_until
@@ -66,7 +67,7 @@ def test_help_shows_one_subcommand_alone():
 
 @pytest.mark.parametrize("places", slow_except(1, [1, 3]))
 def test_every_subcommand_prints_json_and_takes_flags_in_any_place(start_node, tmp_path, chance, places):
-    node = start_node({"fault.enabled": "yes"})
+    node = start_node(FAULTS)
     ok(node.command("SET", "key", "value"))
     flags = ["--json", "--node", f"127.0.0.1:{node.port}", "--timeout", "5"]
     results = {}

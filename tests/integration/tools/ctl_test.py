@@ -14,7 +14,7 @@ from testing import paths
 from testing.ctl import LocalCluster, ctl
 from testing.ports import free_port
 from testing.resp import encode
-from testing.server import Server
+from testing.server import FAULTS, Server
 from testing.wait import join_all, wait_until
 
 
@@ -185,7 +185,7 @@ def test_restore_passes_its_further_arguments_to_the_server(tmp_path, separator)
 
 @pytest.mark.smoke
 def test_maps_are_readable(start_node):
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"})
+    node = start_node({**FAULTS, "raft.port": free_port(), "raft.bootstrap": "yes"})
 
     def run(*words):
         return ctl("--node", f"127.0.0.1:{node.port}", *words).stdout

@@ -9,7 +9,7 @@ import pytest
 from testing.checkpoints import make_unloadable
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.resp import TIMEOUT_SECONDS, encode, ok
-from testing.server import LOG_ENGINES
+from testing.server import FAULTS, LOG_ENGINES
 from testing.suites import slow_except
 
 
@@ -151,6 +151,6 @@ def test_backup_leaves_no_file_that_does_not_load(node, tmp_path):
 
 
 def test_check_warns_of_writes_that_a_stopped_machine_may_have_lost(start_node):
-    node = start_node({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "earlier"})
+    node = start_node({"raft.fsync": "everysec", **FAULTS, "fault.boot-id": "earlier"})
     node.kill()
     assert "may have lost acknowledged writes" in succeeded(ctl("check", node.folder))

@@ -5,9 +5,9 @@
 #include <vector>
 
 #include "base/status.h"
+#include "raft/identity/cache.h"
 #include "sim/identity/link.h"
 #include "sim/identity/state.h"
-#include "raft/identity/cache.h"
 
 namespace kiwi::identity::sim {
 

@@ -5,9 +5,9 @@
 #include <cstddef>
 #include <memory>
 
+#include "raft/identity/job.h"
 #include "sim/identity/link.h"
 #include "sim/identity/state.h"
-#include "raft/identity/job.h"
 
 namespace kiwi::identity::sim {
 

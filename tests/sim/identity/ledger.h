@@ -4,8 +4,8 @@
 #include <cstddef>
 #include <span>
 
-#include "sim/identity/state.h"
 #include "raft/identity/recovery.h"
+#include "sim/identity/state.h"
 
 namespace kiwi::identity::sim {
 

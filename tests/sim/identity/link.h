@@ -3,8 +3,8 @@
 
 #include <string>
 
-#include "sim/identity/state.h"
 #include "raft/identity/protocol.h"
+#include "sim/identity/state.h"
 
 namespace kiwi::identity::sim {
 

@@ -5,14 +5,14 @@
 #include <set>
 #include <utility>
 
+#include "raft/identity/admission.h"
+#include "raft/identity/recovery.h"
 #include "sim/identity/ledger.h"
 #include "sim/identity/link.h"
 #include "sim/identity/mutant.h"
 #include "sim/identity/recover.h"
 #include "sim/identity/servers.h"
 #include "sim/identity/shards.h"
-#include "raft/identity/admission.h"
-#include "raft/identity/recovery.h"
 
 namespace kiwi::identity::sim {
 namespace {

@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "cluster/shards/core/generation.h"
+#include "raft/identity/recovery.h"
 #include "sim/identity/link.h"
 #include "sim/identity/state.h"
-#include "raft/identity/recovery.h"
 
 namespace kiwi::identity::sim {
 

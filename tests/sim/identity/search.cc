@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <unordered_set>
 
-#include "sim/identity/operator.h"
 #include "raft/identity/recovery.h"
+#include "sim/identity/operator.h"
 
 namespace kiwi::identity::sim {
 namespace {

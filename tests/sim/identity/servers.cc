@@ -2,14 +2,14 @@
 
 #include <algorithm>
 
+#include "raft/identity/admission.h"
+#include "raft/identity/cache.h"
+#include "raft/identity/sole_voter.h"
 #include "sim/identity/caches.h"
 #include "sim/identity/jobs.h"
 #include "sim/identity/ledger.h"
 #include "sim/identity/mutant.h"
 #include "sim/identity/shards.h"
-#include "raft/identity/admission.h"
-#include "raft/identity/cache.h"
-#include "raft/identity/sole_voter.h"
 
 namespace kiwi::identity::sim {
 namespace {

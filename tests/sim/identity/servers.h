@@ -11,9 +11,9 @@
 #include <vector>
 
 #include "base/function_ref.h"
-#include "sim/identity/state.h"
 #include "raft/identity/protocol.h"
 #include "raft/identity/view.h"
+#include "sim/identity/state.h"
 
 namespace kiwi::identity::sim {
 

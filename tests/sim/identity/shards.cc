@@ -3,10 +3,10 @@
 #include <algorithm>
 #include <utility>
 
+#include "raft/identity/admission.h"
 #include "sim/identity/action.h"
 #include "sim/identity/ledger.h"
 #include "sim/identity/mutant.h"
-#include "raft/identity/admission.h"
 
 namespace kiwi::identity::sim {
 namespace {

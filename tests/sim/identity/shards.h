@@ -9,9 +9,9 @@
 #include "cluster/shards/core/directory_change.h"
 #include "cluster/shards/core/generation.h"
 #include "cluster/shards/core/migration.h"
+#include "raft/identity/view.h"
 #include "sim/identity/servers.h"
 #include "sim/identity/state.h"
-#include "raft/identity/view.h"
 
 namespace kiwi::identity::sim {
 

@@ -168,7 +168,7 @@ TEST(Config, RefusesConflictingValues) {
   EXPECT_THAT(Refusal("", std::vector<Override>{{"fault.boot-id", {"x"}}}),
               HasSubstr("command line: [fault] boot-id = x"));
   EXPECT_EQ(Refusal("[fault]\nfile-layer = yes\n"),
-            "k.conf:2: [fault] file-layer = yes: needs fault.enabled yes; use auto or no");
+            "k.conf:2: [fault] file-layer = yes: needs fault.enabled yes");
   EXPECT_EQ(Parsed("[fault]\nenabled = yes\nfile-layer = yes\n")->GetText("fault.file-layer"),
             "yes");
 }

@@ -658,10 +658,9 @@ Result<std::unique_ptr<DiskEngine>> OpenEngine(const BackendOptions& options,
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
   auto resources = std::make_unique<Resources>();
   resources->path = options.path;
-  resources->env = std::make_unique<CompactionEnv>(
-      NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
-                  options.fault_fs, &resources->wals),
-      !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy());
+  resources->env =
+      std::make_unique<CompactionEnv>(NewLevelEnv(options, &resources->wals),
+                                      !DiskFiles(options.path, options.fault_fs).HasSpaceForCopy());
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   RemoveLeftoverTables(options, resources->env.get());
   leveldb::DB* native = nullptr;

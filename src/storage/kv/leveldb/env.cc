@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "storage/fs/file_faults.h"
 #include "storage/fs/filesystem.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/wal_order.h"
@@ -73,12 +74,35 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
   WalOrder* const order_;
 };
 
+// A real file, whose writes and syncs injected faults can delay or fail.
+class LevelSystemWriter final : public leveldb::WritableFile {
+ public:
+  LevelSystemWriter(std::unique_ptr<leveldb::WritableFile> target, std::string path)
+      : target_(std::move(target)), path_(std::move(path)) {}
+
+  leveldb::Status Append(const Slice& data) override {
+    const Status injected = InjectIntoGrowth(path_, data.size());
+    return injected.ok() ? target_->Append(data) : ToLevel(injected);
+  }
+  leveldb::Status Flush() override { return target_->Flush(); }
+  leveldb::Status Close() override { return target_->Close(); }
+  leveldb::Status Sync() override {
+    const Status injected = InjectIntoSync(path_);
+    return injected.ok() ? target_->Sync() : ToLevel(injected);
+  }
+
+ private:
+  const std::unique_ptr<leveldb::WritableFile> target_;
+  const std::string path_;
+};
+
 class ReadFile final : public leveldb::RandomAccessFile {
  public:
-  ReadFile(std::string path, int fd) : path_(std::move(path)), fd_(fd) {}
+  ReadFile(std::string path, int fd, bool cold) : path_(std::move(path)), fd_(fd), cold_(cold) {}
   ~ReadFile() override { close(fd_); }
 
   leveldb::Status Read(uint64_t offset, size_t n, Slice* result, char* scratch) const override {
+    InjectIntoRead(path_, cold_);
     size_t done = 0;
     while (done < n) {
       const ssize_t part = pread(fd_, scratch + done, n - done, static_cast<off_t>(offset + done));
@@ -94,14 +118,16 @@ class ReadFile final : public leveldb::RandomAccessFile {
  private:
   const std::string path_;
   const int fd_;
+  const bool cold_;
 };
 
 class LevelEnv final : public leveldb::EnvWrapper {
  public:
-  LevelEnv(std::unique_ptr<leveldb::Env> target, FaultInjectionFs* fault_fs, WalOrder* order)
+  LevelEnv(std::unique_ptr<leveldb::Env> target, const BackendOptions& options, WalOrder* order)
       : EnvWrapper(target ? target.get() : leveldb::Env::Default()),
         owned_(std::move(target)),
-        directories_(fault_fs),
+        directories_(options.fault_fs),
+        cold_(options.profile == Profile::kCold),
         order_(order) {}
 
   leveldb::Status NewWritableFile(const std::string& path,
@@ -114,6 +140,7 @@ class LevelEnv final : public leveldb::EnvWrapper {
     if (!s.ok()) return s;
     std::unique_ptr<leveldb::WritableFile> file(created);
     if (const Status status = directories_.SyncParent(path); !status.ok()) return ToLevel(status);
+    if (!owned_) file = std::make_unique<LevelSystemWriter>(std::move(file), path);
     if (is_wal) file = std::make_unique<OrderedWal>(std::move(file), path, order_);
     *result = file.release();
     return s;
@@ -124,7 +151,7 @@ class LevelEnv final : public leveldb::EnvWrapper {
     if (owned_) return EnvWrapper::NewRandomAccessFile(path, result);
     const int fd = open(path.c_str(), O_RDONLY | O_CLOEXEC);
     if (fd < 0) return ErrorOfErrno(path);
-    *result = std::make_unique<ReadFile>(path, fd).release();
+    *result = std::make_unique<ReadFile>(path, fd, cold_).release();
     return leveldb::Status::OK();
   }
 
@@ -136,14 +163,15 @@ class LevelEnv final : public leveldb::EnvWrapper {
  private:
   std::unique_ptr<leveldb::Env> owned_;
   const Directories directories_;
+  const bool cold_;
   WalOrder* const order_;
 };
 
 }  // namespace
 
-std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
-                                          FaultInjectionFs* fault_fs, WalOrder* order) {
-  return std::make_unique<LevelEnv>(std::move(target), fault_fs, order);
+std::unique_ptr<leveldb::Env> NewLevelEnv(const BackendOptions& options, WalOrder* order) {
+  return std::make_unique<LevelEnv>(
+      options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr, options, order);
 }
 
 Status FromLevel(const leveldb::Status& s) {

@@ -7,6 +7,7 @@
 #include <string>
 
 #include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/backend.h"
 #include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
@@ -15,8 +16,8 @@ namespace kiwi::storage {
 // environment is valid until the next FaultInjectionFs::Crash.
 std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 
-// Wraps `target`, or the operating system's files if it is null, and adds guarantees that LevelDB
-// lacks:
+// Wraps `options.fault_fs`, or the operating system's files if it is null, and adds guarantees that
+// LevelDB lacks:
 //
 // - Write-ahead logs become durable in order (wal_order.h).
 // - Creating or renaming a file makes its name durable. LevelDB syncs the directory only after it
@@ -25,8 +26,7 @@ std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 //   SIGBUS.
 //
 // `order` must outlive the environment.
-std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
-                                          FaultInjectionFs* fault_fs, WalOrder* order);
+std::unique_ptr<leveldb::Env> NewLevelEnv(const BackendOptions& options, WalOrder* order);
 
 // Converts a LevelDB status. Recognises a full disk by the text "No space left on device", since
 // LevelDB has no code for it.

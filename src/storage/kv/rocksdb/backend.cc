@@ -313,9 +313,9 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
 Result<std::unique_ptr<DiskEngine>> OpenRocksEngine(const BackendOptions& options,
                                                     std::atomic<int>* views) {
   KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.fault_fs).status());
-  const std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
-                                                         ? NewRocksFaultFiles(options.fault_fs)
-                                                         : rocksdb::FileSystem::Default();
+  const std::shared_ptr<rocksdb::FileSystem> files =
+      options.fault_fs != nullptr ? NewRocksFaultFiles(options.fault_fs)
+                                  : NewRocksSystemFiles(options.profile == Profile::kCold);
   auto wals = std::make_shared<WalOrder>();
   std::unique_ptr<rocksdb::Env> env = rocksdb::NewCompositeEnv(NewRocksOrderedWals(files, wals));
   const rocksdb::Options native_options = NativeOptions(options, env.get());

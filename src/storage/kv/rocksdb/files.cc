@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "storage/fs/file_faults.h"
 #include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
@@ -133,6 +134,78 @@ IOStatus ToRocks(const Status& status) {
       return IOStatus::IOError(std::string(status.message()));
   }
 }
+
+class RocksSystemWriter final : public rocksdb::FSWritableFileOwnerWrapper {
+ public:
+  RocksSystemWriter(std::unique_ptr<FSWritableFile> target, std::string path)
+      : FSWritableFileOwnerWrapper(std::move(target)), path_(std::move(path)) {}
+
+  IOStatus Append(const rocksdb::Slice& data, const IOOptions& options,
+                  IODebugContext* dbg) override {
+    const Status injected = InjectIntoGrowth(path_, data.size());
+    return injected.ok() ? target()->Append(data, options, dbg) : ToRocks(injected);
+  }
+  // The operating system has no use for the checksum.
+  IOStatus Append(const rocksdb::Slice& data, const IOOptions& options,
+                  const DataVerificationInfo& /*info*/, IODebugContext* dbg) override {
+    return Append(data, options, dbg);
+  }
+  IOStatus Sync(const IOOptions& options, IODebugContext* dbg) override {
+    const Status injected = InjectIntoSync(path_);
+    return injected.ok() ? target()->Sync(options, dbg) : ToRocks(injected);
+  }
+  IOStatus Fsync(const IOOptions& options, IODebugContext* dbg) override {
+    const Status injected = InjectIntoSync(path_);
+    return injected.ok() ? target()->Fsync(options, dbg) : ToRocks(injected);
+  }
+
+ private:
+  const std::string path_;
+};
+
+class RocksSystemReader final : public rocksdb::FSRandomAccessFileOwnerWrapper {
+ public:
+  RocksSystemReader(std::unique_ptr<FSRandomAccessFile> target, std::string path, bool cold)
+      : FSRandomAccessFileOwnerWrapper(std::move(target)), path_(std::move(path)), cold_(cold) {}
+
+  IOStatus Read(uint64_t offset, size_t n, const IOOptions& options, rocksdb::Slice* result,
+                char* scratch, IODebugContext* dbg) const override {
+    InjectIntoRead(path_, cold_);
+    return target()->Read(offset, n, options, result, scratch, dbg);
+  }
+  IOStatus MultiRead(rocksdb::FSReadRequest* requests, size_t count, const IOOptions& options,
+                     IODebugContext* dbg) override {
+    InjectIntoRead(path_, cold_);
+    return target()->MultiRead(requests, count, options, dbg);
+  }
+
+ private:
+  const std::string path_;
+  const bool cold_;
+};
+
+class RocksSystemFiles final : public rocksdb::FileSystemWrapper {
+ public:
+  explicit RocksSystemFiles(bool cold) : FileSystemWrapper(Default()), cold_(cold) {}
+  const char* Name() const override { return "kiwi-system-files"; }
+
+  IOStatus NewWritableFile(const std::string& path, const FileOptions& options,
+                           std::unique_ptr<FSWritableFile>* result, IODebugContext* dbg) override {
+    IOStatus s = target_->NewWritableFile(path, options, result, dbg);
+    if (s.ok()) *result = std::make_unique<RocksSystemWriter>(std::move(*result), path);
+    return s;
+  }
+  IOStatus NewRandomAccessFile(const std::string& path, const FileOptions& options,
+                               std::unique_ptr<FSRandomAccessFile>* result,
+                               IODebugContext* dbg) override {
+    IOStatus s = target_->NewRandomAccessFile(path, options, result, dbg);
+    if (s.ok()) *result = std::make_unique<RocksSystemReader>(std::move(*result), path, cold_);
+    return s;
+  }
+
+ private:
+  const bool cold_;
+};
 
 class RocksFaultReader final : public FSRandomAccessFile, public FSSequentialFile {
  public:
@@ -336,6 +409,10 @@ class RocksFaultFiles final : public rocksdb::FileSystemWrapper {
 };
 
 }  // namespace
+
+std::shared_ptr<rocksdb::FileSystem> NewRocksSystemFiles(bool cold) {
+  return std::make_shared<RocksSystemFiles>(cold);
+}
 
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs) {
   return std::make_shared<RocksFaultFiles>(fault_fs);

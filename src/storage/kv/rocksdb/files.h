@@ -10,6 +10,10 @@
 
 namespace kiwi::storage {
 
+// Returns the operating system's files, with the hooks of storage/fs/file_faults.h. `cold` is true
+// for the cold store.
+std::shared_ptr<rocksdb::FileSystem> NewRocksSystemFiles(bool cold);
+
 // Returns a file system that stores RocksDB's files in `fault_fs`, which must outlive it. The file
 // system is valid until the next FaultInjectionFs::Crash.
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs);

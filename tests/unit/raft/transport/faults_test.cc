@@ -39,7 +39,7 @@ TEST_P(Faults, PartitionIsOneWayAndHeals) {
   b_.transport->Send(Heartbeat(2, 1, 99));
   ASSERT_TRUE(Eventually([&] { return a_.recorder.message_count() == 1; }));
   // Wait until the rule has dropped all messages before clearing it.
-  ASSERT_TRUE(Eventually([&] { return told().List()[0].hits >= 20; }));
+  ASSERT_TRUE(Eventually([&] { return told().HitsOf(rule) >= 20; }));
   ASSERT_TRUE(told().Clear(rule));
   SendBeats(21, 21);
   ASSERT_TRUE(Eventually([&] { return b_.recorder.message_count() == 1; }));
@@ -58,6 +58,16 @@ TEST_P(Faults, PartitionClosesServiceStream) {
   EXPECT_TRUE(Eventually([&] { return a_.transport->SendService(2, 1, "three").ok(); }));
   EXPECT_TRUE(Eventually([&] { return b_.recorder.service_count() == 2; }));
   EXPECT_EQ(b_.recorder.services()[1].payload, "three");
+}
+
+TEST_P(Faults, ClearingADelayReleasesItsMessagesInOrder) {
+  const uint64_t rule = told().Inject({1, 2, LinkFaultKind::kDelay, 1.0, 600'000});
+  SendBeats(1, 3);
+  ASSERT_TRUE(Eventually([&] { return told().HitsOf(rule) >= 3; }));
+  EXPECT_TRUE(Received().empty());
+  told().Clear(rule);
+  SendBeats(4, 4);
+  EXPECT_TRUE(Eventually([&] { return Received() == std::vector<uint64_t>{1, 2, 3, 4}; }));
 }
 
 TEST_P(Faults, DelayShowsInTheRoundTripTimeOfBothEnds) {
@@ -93,10 +103,9 @@ TEST(Partition, LinksTimeOutOnBothEndsAndRecover) {
 }
 
 TEST_P(Faults, SomeMessagesAreDropped) {
-  told().Inject({1, 2, LinkFaultKind::kDrop, 0.5});
+  const uint64_t rule = told().Inject({1, 2, LinkFaultKind::kDrop, 0.5});
   SendBeats(1, 400);
-  ASSERT_TRUE(
-      Eventually([&] { return b_.recorder.message_count() + told().List()[0].hits == 400; }));
+  ASSERT_TRUE(Eventually([&] { return b_.recorder.message_count() + told().HitsOf(rule) == 400; }));
   EXPECT_GT(b_.recorder.message_count(), 0u);
   EXPECT_LT(b_.recorder.message_count(), 400u);
   const std::vector<uint64_t> got = Received();

@@ -479,7 +479,7 @@ TEST(LevelEnvTest, MakesNewNamesDurable) {
   FaultInjectionFs fault_fs;
   WalOrder order;
   for (const char* const name : {"/000004.log", "/000005.ldb"}) {
-    const auto env = NewLevelEnv(NewLevelFaultEnv(&fault_fs), &fault_fs, &order);
+    const auto env = NewLevelEnv({.fault_fs = &fault_fs}, &order);
     leveldb::WritableFile* created = nullptr;
     ASSERT_TRUE(env->NewWritableFile(dir.path() + name, &created).ok());
     const std::unique_ptr<leveldb::WritableFile> file(created);
