@@ -54,6 +54,13 @@ endif()
 # --version and INFO show the build id.
 add_link_options(-Wl,--build-id -Wl,--as-needed)
 
+# mold links five times as fast. lld would too, but its --wrap also redirects the calls within one object of Lua, so
+# scripts would be charged differently than on other nodes.
+find_program(MOLD_PROGRAM mold)
+if(MOLD_PROGRAM AND NOT CMAKE_CROSSCOMPILING AND NOT CMAKE_BUILD_TYPE STREQUAL "Release")
+  add_link_options(-fuse-ld=mold)
+endif()
+
 # These are Debian's hardening flags. _FORTIFY_SOURCE needs optimisation, and sanitizers make the same
 # checks themselves.
 add_link_options(LINKER:-z,relro,-z,now)

@@ -97,8 +97,12 @@ def pytest_collection_modifyitems(config, items):
         return suites.is_selected(item, names) and is_due and item.nodeid not in passed and not lacks_data
 
     config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = filter(is_wanted, items)
+    if hasattr(config, "workerinput"):
+        # A worker gets runs of consecutive tests, and long tests tend to be neighbours.
+        items.sort(key=lambda item: zlib.crc32(item.nodeid.encode()))
     # Exclusive tests come last, so that the workers drain only once.
-    items[:] = sorted(filter(is_wanted, items), key=lambda item: bool(item.get_closest_marker("exclusive")))
+    items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
     unlimited = option.depth == "full" or option.seconds or option.megabytes
     for item in items:
         if suites.suite_of(item) != suites.REGULAR:
