@@ -85,7 +85,8 @@ def turn(server, keys, seconds):
 
 
 def slow_disk(seconds):
-    with Server({"storage.tier-memory": "64mb"} | REAL_FAULTS) as node, concurrent.futures.ThreadPoolExecutor(1) as pool:
+    args = {"storage.tier-memory": "64mb"} | REAL_FAULTS
+    with Server(args) as node, concurrent.futures.ThreadPoolExecutor(1) as pool:
         def hot_p99():
             return drive(node, f"1 {GET}", keys=100, seconds=seconds, rate=2000, distribution="uniform")["p99_ms"]
 

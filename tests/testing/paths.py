@@ -18,8 +18,11 @@ def kiwi_ctl():
 
 @functools.cache
 def is_sanitized():
-    """Returns true if the server is built with AddressSanitizer or ThreadSanitizer."""
-    return bool(re.search(rb"__[at]san_init", kiwi_server().read_bytes()))
+    """Returns true if the server is built with AddressSanitizer or ThreadSanitizer.
+
+    `make check` collects the tests before there is a server.
+    """
+    return kiwi_server().exists() and bool(re.search(rb"__[at]san_init", kiwi_server().read_bytes()))
 
 
 def peer(name):

@@ -4,7 +4,7 @@ import pytest
 from runs import NotLinearizable, Run, chosen_faults
 from testing import paths
 from testing.server import COLD
-from testing.suites import by_depth, slow, smoke
+from testing.suites import by_depth, smoke
 
 pytestmark = pytest.mark.probed
 
@@ -15,7 +15,7 @@ def test_one_node_is_linearizable(tmp_path, seed):
 
 
 # These runs leave restores to restore_test.py and to `make chaos`.
-@pytest.mark.parametrize("seconds", [smoke(4), slow(75)])
+@pytest.mark.parametrize("seconds", [smoke(4), pytest.param(75, marks=[pytest.mark.slow, pytest.mark.heavy])])
 def test_three_nodes_are_linearizable(tmp_path, seed, seconds):
     Run(tmp_path, seed, nodes=3, without=["restored-backup"]).check(seconds)
 

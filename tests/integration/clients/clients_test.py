@@ -25,6 +25,8 @@ from testing.shards import SLOTS, form_valkey_cluster, shard_status
 from testing.suites import slow_except
 from testing.wait import wait_until
 
+pytestmark = pytest.mark.heavy  # Most programs need npm.
+
 HERE = pathlib.Path(__file__).resolve().parent
 
 ANSWER_SECONDS = 90

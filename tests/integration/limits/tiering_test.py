@@ -343,6 +343,7 @@ def test_a_backup_restores_with_and_without_a_tier(start_node, tmp_path):
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_the_last_release_restores_a_tiered_nodes_backup(start_node, tmp_path):
     node = start_node(TIERED | {HOLD: RELEASED_LEVEL})
     fill(node)

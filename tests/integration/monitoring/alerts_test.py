@@ -224,6 +224,7 @@ def test_a_second_cluster_among_the_same_targets_raises_a_critical_alert(start_c
 @pytest.mark.slow
 @pytest.mark.parametrize("fault, expected", DRILLS, ids=[fault.__name__ for fault, _ in DRILLS])
 @pytest.mark.needs("namespaces")
+@pytest.mark.heavy
 def test_a_fault_raises_its_alerts(fault, expected):
     cluster = Cluster(OPTIONS, metrics=True)
     if fault is disk_nearly_full:

@@ -122,6 +122,7 @@ def check_median_since_an_empty_histogram(page):
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
     cluster = start_cluster(STEADY | FAULTS | {"metrics.token": TOKEN}, metrics=True)
     old, (new, third) = cluster.leader(), cluster.followers()
@@ -172,6 +173,7 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, start_node, tmp_path):
     node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN})
     page.open(node)
@@ -207,6 +209,7 @@ def test_a_browser_shows_disk_and_backup_and_never_keeps_a_stale_verdict(page, s
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_a_browser_shows_all_shards(page, start_shards):
     shards = start_shards(shards=3, nodes=3, args=STEADY | {"metrics.token": TOKEN}, metrics=True)
     source, target = shards.leader(1), shards.leader(2)
@@ -230,6 +233,7 @@ def test_a_browser_shows_all_shards(page, start_shards):
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_a_browser_shows_history_and_names_keys_only_after_a_login(page, start_node):
     node = start_node({"metrics.port": free_port(), "metrics.token": TOKEN, "metrics.interval-ms": 100})
     ok(node.command("DEBUG", "POPULATE", 1000, "cart"))

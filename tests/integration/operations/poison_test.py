@@ -108,7 +108,7 @@ def other_writes(servers):
     assert all(ok(servers[0].command("SMISMEMBER", "others", *acknowledged)))
 
 
-@pytest.mark.parametrize("effect", ["segfault", pytest.param("hang", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("effect", ["segfault", pytest.param("hang", marks=[pytest.mark.slow, pytest.mark.heavy])])
 @pytest.mark.parametrize("target", slow_except("follower", ["single", "leader", "follower"]))
 @pytest.mark.smoke
 def test_service_returns_without_an_operator(start_cluster, target, effect):

@@ -172,6 +172,7 @@ def test_a_malformed_target_stops_the_start(url, more, message):
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_opentelemetry_decodes_the_spans(collector, start_cluster):
     """`make verify SUITE=slow` installs OpenTelemetry's own decoder, which Debian lacks."""
     cluster = start_cluster(STEADY | exporting(collector.url, 1), metrics=True)

@@ -22,7 +22,7 @@ ARCHIVE = f"{URL}/archive"
 SECONDS = 90  # A node waits 30 s for a silent archiver.
 
 
-@pytest.fixture(params=["fake", pytest.param("seaweedfs", marks=pytest.mark.suite("durability"))])
+@pytest.fixture(params=["fake", pytest.param("seaweedfs", marks=[pytest.mark.suite("durability"), pytest.mark.heavy])])
 def store(request, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "2")
     with FakeS3() if request.param == "fake" else SeaweedFS(tmp_path / "seaweedfs") as server:
@@ -219,6 +219,7 @@ def test_a_locked_out_archiver_is_reported_until_its_password_file_is_right(site
 
 
 @pytest.mark.slow
+@pytest.mark.heavy
 def test_an_archiver_without_its_rights_is_reported_and_exits(site):
     ok(site.leader.command("ACL", "SETUSER", "archiver", "nocommands"))
     site.await_condition("archive-behind")

@@ -326,6 +326,7 @@ def test_pieces_are_merged_under_a_running_restore_and_expire(node, store, tmp_p
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_seaweedfs_stores_backups_and_refuses_a_wrong_key(start_shards, seaweedfs):
     shards = start_shards(2)
     values = {shards.key_on(i): os.urandom(3 * LARGE_BYTES) for i in range(2)}
@@ -350,11 +351,13 @@ def test_seaweedfs_stores_backups_and_refuses_a_wrong_key(start_shards, seaweedf
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_seaweedfs_fences_a_second_archiver(node, seaweedfs, tmp_path):
     test_one_of_two_archivers_stops(node, seaweedfs, tmp_path)
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_a_point_is_restored_after_the_archiver_and_seaweedfs_were_killed(start_cluster, seaweedfs, tmp_path):
     key_file = write_keys(tmp_path / "keys", new_key())
     cluster = start_cluster({KEY_FILE: key_file}, tls=True)

@@ -158,4 +158,9 @@ class StateBuilder:
         """Returns writes whose results depend only on the data, and not on a server's clock or random numbers."""
         drawn = (self.generator.command() for _ in range(count))
         wanted = self.writes - {b"xclaim", b"xautoclaim", b"spop"} | {b"select"}
-        return [args for args in drawn if args[0].lower() in wanted]
+
+        def follows_layout(words):
+            """SORT may return a set unsorted, and a restored set has another order."""
+            return words[0] == b"sort" and b"by" in words and b"store" not in words
+        return [args for args in drawn
+                if args[0].lower() in wanted and not follows_layout([word.lower() for word in args])]

@@ -16,7 +16,7 @@ from testing.shards import SLOTS
 from testing.upgrades import CHECKOUT, HOLD, LEVEL, RELEASED, RELEASED_LEVEL, feature_level, restart_with
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.suite("durability")
+pytestmark = [pytest.mark.suite("durability"), pytest.mark.heavy]
 CHANGED_BY_THE_LOAD = {"digest": None, "dbsize 0": None}
 
 

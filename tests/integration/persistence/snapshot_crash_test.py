@@ -209,6 +209,7 @@ class Rounds:
 @pytest.mark.suite("durability")
 @pytest.mark.parametrize("engine, kills", [("segments", by_depth(16, 80)),
                                            *((engine, by_depth(4, 24)) for engine in LOG_ENGINES[1:])])
+@pytest.mark.heavy
 def test_interrupted_snapshots_leave_the_old_state_or_the_new(start_cluster, engine, kills, seed):
     options = {"raft.snapshot-bytes-per-second": BYTES_PER_SECOND, "storage.backend": engine}
     rounds = Rounds(start_cluster(FAULTS | REPORT_UNKNOWN | options), seed)

@@ -10,7 +10,7 @@ from testing.ports import free_port
 from testing.shards import shard_status
 from testing.wait import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.heavy]
 
 LIBRARY = "#!lua name=lib\nredis.register_function('first', function(keys) return redis.call('GET', keys[1]) end)"
 
