@@ -101,7 +101,7 @@ constexpr health::Kind kAdoptionIncomplete = {
     "recreate what is missing, and then delete adoption-notes.txt in the data directory"};
 constexpr health::Kind kFaultInjected = {
     "fault-injected", Severity::kWarning, kNoEffect,
-    "FAULT.LIST shows when they end, and FAULT.CLEAR NODE * ends them now"};
+    "FAULT.LIST shows when they end, and FAULT.CLEAR on this node ends them now"};
 
 constexpr int64_t kCertificateNoticeS = int64_t{14} * 86'400;
 constexpr int64_t kThreadStallMs = 10'000;

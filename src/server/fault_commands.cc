@@ -171,13 +171,16 @@ void FaultDisk(Context& ctx) {
   set.ok() ? ctx.reply.Ok() : ReplyFaultError(ctx, set);
 }
 
+// A net loop clears its own node's faults, because those may be what blocks all workers.
+bool NamesNoNode(Args args) { return args.size() <= 2; }
+
 constexpr uint32_t kFaultFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
 
 constexpr CommandSpec kFaultCommands[] = {
-    Spec("fault.clear", FaultClear, -1, kFaultFlags, kNoKeys,
+    Spec("fault.clear", FaultClear, -1, kFaultFlags | kCheap, kNoKeys,
          {"[id | ALL] [NODE id | NODE *]", "7.0.0", "O(N) where N is the number of faults",
           "Ends one injected fault or all, on this node or on those that NODE names."},
-         {.special = Special::kFault}),
+         {.special = Special::kFault, .is_short = NamesNoNode}),
     Spec("fault.disk", FaultDisk, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
          {"(FAIL-SYNC | FAIL-ALL-SYNCS | LIE-SYNC | LIE-ALL-SYNCS | SPACE-LEFT | SLOW-SYNC-MS | "
           "SLOW-READ-MS | FLIP-READS | PATHS | CLEAR) value",

@@ -10,7 +10,7 @@ import pytest
 from testing.cluster import STEADY, Cluster, wait_condition
 from testing.ctl import LocalCluster, ctl, succeeded
 from testing.resp import as_dict, encode, error_of, info, ok
-from testing.server import LOG_ENGINES, REAL_FAULTS, Server
+from testing.server import LOG_ENGINES, LONE_WORKER, REAL_FAULTS, Server
 from testing.wait import wait_until
 
 HOUR_MS = 3_600_000
@@ -174,7 +174,9 @@ def test_a_slow_disk_delays_a_write_until_the_fault_expires(start_node, engine):
 
 @pytest.mark.parametrize("engine", ["rocksdb", "leveldb"])
 def test_disk_faults_reach_the_cold_store(start_node, engine):
-    node = start_node(REAL_FAULTS | {"storage.tier-memory": "16mb", "raft.log-engine": engine, "raft.fsync": "no"})
+    """The read blocks the only worker, which must not keep FAULT.CLEAR waiting."""
+    node = start_node(REAL_FAULTS | LONE_WORKER |
+                      {"storage.tier-memory": "16mb", "raft.log-engine": engine, "raft.fsync": "no"})
 
     def fill(prefix):
         with node.client() as client:
@@ -187,7 +189,7 @@ def test_disk_faults_reach_the_cold_store(start_node, engine):
     with node.client(SOON_SECONDS) as client:
         client.send(encode("MGET", *(f"{prefix}:{i}" for prefix in range(8) for i in range(0, 50, 10))))
         assert is_waiting(client)
-        ok(node.command("FAULT.CLEAR"))
+        ok(node.command("FAULT.CLEAR", timeout=SOON_SECONDS))
         assert all(client.read())
 
     ok(node.command("FAULT.DISK", "paths", "/cold/"))
