@@ -54,23 +54,21 @@ def test_one_follower_partitions_slows_and_crashes_the_others(start_cluster):
     assert re.fullmatch(r"inject partition id=1 amount=0 for_ms=2000 expire partition id=1 hits=[1-9]\d*",
                         " ".join(events(leader)))
     cluster.wait_serving()
+    succeeded(ctl("transfer", leader.id, node=asked))  # The next faults must hit followers.
     wait_until("all nodes answer", lambda: listed(asked) == [])
 
-    if slowed.leads():
-        slowed, crashed = crashed, slowed
     inject(asked, "slow-disk", HANG_MS, "NODE", slowed.id, "FOR", HOUR_MS)
-    assert listed(slowed, "NODE", slowed.id) == [(slowed.id, "slow-disk")]
-    with slowed.client(SOON_SECONDS) as client:
-        client.send(encode("SET", "key", 1) + encode("WAITAOF", 1, 0, 0))
-        ok(asked.command("SET", "other", 1))
-        assert slowed.status()["role"] != "leader"
+    wait_until("it is listed", lambda: listed(asked) == [(slowed.id, "slow-disk")])
+    with leader.client(SOON_SECONDS) as client:
+        ok(client.command("SET", "key", 1))
+        assert client.command("WAITAOF", 0, 3, 0)[1] == client.command("WAITAOF", 0, 4, 300)[1] == 3
         assert asked.command("FAULT.CLEAR", "NODE", slowed.id) == 1
-        assert client.read() == "OK" and client.read()[0] == 1
+        assert client.command("WAITAOF", 0, 4, 0)[1] == 4
 
     inject(asked, "crash", "NODE", crashed.id)
     crashed.expect_exit(-signal.SIGKILL)
     assert asked.command("GET", "key") == b"1"
-    assert listed(asked) == [(crashed.id, None)]
+    wait_until("it is listed as silent", lambda: listed(asked) == [(crashed.id, None)])
     assert "tls-cluster" not in "".join(node.log.read_text() for node in cluster.servers)
 
 
