@@ -416,8 +416,10 @@ void Proposer::OnForward(NodeId from, std::string message) {
 }
 
 void Proposer::AdmitRemote(RemoteProposal* proposal, bool may_hold) {
+  // The sender may have applied an entry that makes room, such as a DEL or a higher maxmemory.
+  const bool trails_sender = parts_.applied->index() < proposal->remote_sender().second;
   if (refusal_.load() || proposal->ReserveMemory(parts_.machine)) return Propose(proposal);
-  if (!may_hold || !parts_.machine->FreesMemory())
+  if (!trails_sender && (!may_hold || !parts_.machine->FreesMemory()))
     return proposal->Failed(ProposalError::kOutOfMemory);
   held_.push_back(proposal);
   any_held_ = true;

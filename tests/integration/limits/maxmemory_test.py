@@ -2,7 +2,8 @@
 import threading
 
 from testing.cluster import STEADY
-from testing.resp import RespError, info
+from testing.resp import RespError, info, ok
+from testing.server import REAL_FAULTS
 from testing.wait import wait_until
 
 MB = 1_000_000
@@ -103,3 +104,13 @@ def test_the_limit_holds_through_followers(start_cluster):
     with follower.client() as client:
         stored(client)
         assert info(client, "memory")["maxmemory"] == str(LIMIT)
+
+
+def test_a_leader_that_applies_late_refuses_no_write_that_its_follower_knows_to_fit(start_cluster):
+    """The followers commit and apply the higher limit while the leader still syncs it."""
+    cluster = start_cluster(STEADY | REAL_FAULTS)
+    leader, client = cluster.wait_serving(), cluster.followers()[0].client()
+    ok(leader.command("CONFIG", "SET", "maxmemory", 1))
+    ok(leader.command("FAULT.INJECT", "slow-disk", 300, "FOR", 2000))
+    ok(client.command("CONFIG", "SET", "maxmemory", "10mb"))
+    assert client.command("SET", "key", 1) == "OK"
