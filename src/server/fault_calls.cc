@@ -197,7 +197,10 @@ std::vector<ActiveFault> FaultCalls::Recall(raft::NodeId member) {
   const int64_t age_ms = (SystemClock().MonotonicNs() - known.at_ns) / 1'000'000;
   std::vector<ActiveFault> faults;
   for (ActiveFault fault : known.faults) {
-    if (fault.left_ms >= 0 && (fault.left_ms -= age_ms) <= 0) continue;
+    if (fault.left_ms >= 0) {
+      fault.left_ms -= age_ms;
+      if (fault.left_ms <= 0) continue;
+    }
     faults.push_back(std::move(fault));
   }
   return faults;
