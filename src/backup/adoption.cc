@@ -15,7 +15,6 @@
 #include "commands/shared_state.h"
 #include "datadir/data_dir.h"
 #include "datadir/identity.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 #include "keyspace/state_kinds.h"
 #include "keyspace/watch.h"
@@ -56,13 +55,14 @@ bool IsHousekeeping(const raft::Entry& entry) {
 }
 
 // Returns true for a cluster of one node that began empty, and whose checkpoint and log prove that
-// no client has stored anything. The engine must not have started.
+// no client has stored anything. One that began before 0.12 has no such proof. The engine must not
+// have started.
 bool HasNeverHeldData(request::Engine& engine) {
   datadir::DataDir& disk = engine.disk();
   const datadir::Identity own = disk.identity();
   if (!disk.log_on_disk() || disk.loss_marked() || own.fenced_by != 0 || !own.token ||
       own.token->donor != raft::kNoNode || disk.remembered_membership().members.size() != 1 ||
-      own.token->membership.FeatureLevel() < keyspace::kLevelOfVersion12) {
+      own.token->membership.FeatureLevel() < raft::kBaseFeatureLevel) {
     return false;
   }
   keyspace::Keyspace& data = engine.keyspace();
@@ -137,8 +137,6 @@ Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
                         request::Engine::Open(options, clock_));
   const raft::Membership members = engine->disk().remembered_membership();
   FileLedger ledger(config_, options.dir, members.cluster_id);
-  if (engine->disk().log_on_disk() && members.FeatureLevel() < keyspace::kLevelOfVersion12)
-    (void)ledger.RecordFilesOfVersion11();  // After a failure, they are reported as foreign.
   if (const std::optional<SourceFile> source = Choose(ledger);
       source && single && HasNeverHeldData(*engine)) {
     engine.reset();

@@ -400,9 +400,7 @@ void ChangeCheckedIndexes(Context& ctx) {
 }
 
 void ChangeIndexes(Context& ctx) {
-  if (ctx.args.size() > 4 && ctx.args[4].empty() &&
-      ctx.db.access().feature_level >= keyspace::kLevelOfVersion12)
-    return ChangeCheckedIndexes(ctx);
+  if (ctx.args.size() > 4 && ctx.args[4].empty()) return ChangeCheckedIndexes(ctx);
   if (ctx.args.size() == 2) return DropIndex(ctx);
   const Records::Text present = ctx.keyspace.records().Find(IndexRecord(ctx.args[1]));
   if (ctx.args.size() == 4) return ChangeAlias(ctx, present);
@@ -428,14 +426,6 @@ void ChangeEventRules(Context& ctx) {
     return other.db == rule->db && other.stream == rule->stream;
   });
   if (others.size() >= kRulesMax) return ctx.reply.Error("ERR there may be at most 16 rules");
-  uint64_t bytes = rule->WorstCaseBytes();
-  for (const keyspace::EventRule& other : others) bytes += other.WorstCaseBytes();
-  if (const auto limit = static_cast<uint64_t>(ctx.keyspace.options().maxmemory);
-      ctx.db.access().feature_level < keyspace::kLevelOfVersion12 && limit != 0 &&
-      bytes > limit / 4) {
-    return ctx.reply.Error("ERR the streams of all rules could take " + std::to_string(bytes) +
-                           " bytes, which is more than a quarter of maxmemory; lower MAXLEN");
-  }
   // The cluster may have become a shard since the client's node checked the rule.
   if (ctx.keyspace.slots().sharded() && !rule->StaysInSlot()) return ctx.reply.Error(kSyntaxError);
   if (std::cmp_greater_equal(rule->db, ctx.keyspace.databases()))
@@ -483,8 +473,7 @@ constexpr CommandSpec kSharedStateCommands[] = {
           "Replaces all ACL users if their file has changed."}),
     Spec(acl::kPasswordFileCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
-          "Replaces the default user's password if its file has changed."},
-         {.feature_level = keyspace::kLevelOfVersion12}),
+          "Replaces the default user's password if its file has changed."}),
     Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Changes settings that are equal on all nodes."},

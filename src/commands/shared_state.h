@@ -58,9 +58,9 @@ inline constexpr std::string_view kIndexRecords = "index:";
 //   _index alias index (ADD | UPDATE)      FT.ALIASADD and FT.ALIASUPDATE
 //   _index alias "" DEL                    FT.ALIASDEL
 //
-// From keyspace::kLevelOfVersion12, the three words `checksum checksum ""` may follow the first
+// The three words `checksum checksum ""` may follow the first
 // name of a drop or an alias change. The write then fails with TRYAGAIN if it names an index whose
-// definition has another Checksum64. At lower levels, that form always fails with TRYAGAIN.
+// definition has another Checksum64.
 inline constexpr std::string_view kIndexCommand = "_index";
 // An alias is a record among those of the indexes, and counts as one. Returns nullopt for the text
 // of a definition.

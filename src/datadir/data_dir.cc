@@ -367,6 +367,7 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
+  KIWI_RETURN_IF_ERROR(raft::CheckNotOutdated(initial_.membership.FeatureLevel()));
   if (initial_.disk_id == 0 && label_.phase != DataLabel::Phase::kComplete) {
     initial_.disk_id = label_.disk_id;
     raft::LogBatch batch;

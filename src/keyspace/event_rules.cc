@@ -19,11 +19,6 @@ bool EventRule::StaysInSlot() const {
   return close != std::string::npos && close > open + 1 && KeySlot(prefix) == KeySlot(stream);
 }
 
-uint64_t EventRule::WorstCaseBytes() const {
-  constexpr uint64_t kOverheadBytes = 128;
-  return length_max * (kOverheadBytes + (values ? 2 : 1) * kTextBytesMax);
-}
-
 const Stream* EventRule::FindStream(Keyspace& keyspace, const AccessContext& access) const {
   if (std::cmp_greater_equal(db, keyspace.databases())) return nullptr;
   const Object* const object = Db(keyspace, static_cast<int>(db), access).FindNoTouch(stream);

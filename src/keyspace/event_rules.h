@@ -28,8 +28,6 @@ struct EventRule {
   static std::string RecordName(uint32_t db, std::string_view stream);
   // Returns true if every key with the prefix is in the slot of the stream, as shards require.
   bool StaysInSlot() const;
-  // Returns the memory that the stream takes at most, below kLevelOfVersion12.
-  uint64_t WorstCaseBytes() const;
   // Returns null if the stream is missing, or of another type. Requires its stripe lock.
   const Stream* FindStream(Keyspace& keyspace, const AccessContext& access) const;
   // Returns the length to which `entries` may be trimmed after `added` more. That is length_max,
@@ -56,7 +54,7 @@ struct EventLoss {
 
   static std::string RecordName(uint32_t db, std::string_view stream);
   static EventLoss Read(const Records& records, uint32_t db, std::string_view stream);
-  // Only the applier may call this, from kLevelOfVersion12 on. Does nothing if `count` is 0.
+  // Only the applier may call this. Does nothing if `count` is 0.
   static void Add(Records& records, const EventRule& rule, uint64_t count, Reason reason);
 
   static auto Fields(auto& l) { return std::tie(l.count, l.reason); }

@@ -7,8 +7,7 @@
 
 namespace kiwi::keyspace {
 
-// Version 0.11 has raft::kBaseFeatureLevel. Each later release names one level for all its changes.
-inline constexpr uint64_t kLevelOfVersion12 = 3;
+// Version 0.12 has raft::kBaseFeatureLevel. Each later release names one level for all its changes.
 inline constexpr uint64_t kLevelOfVersion13 = 4;
 
 inline constexpr uint64_t kNewestFeatureLevel = kLevelOfVersion13;

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <bit>
 
-#include "keyspace/feature_level.h"
-
 namespace kiwi::keyspace {
 namespace {
 namespace rows {
@@ -82,12 +80,12 @@ constexpr Setting kAll[] = {
          kRedis | kMutable,
          "Databases from which maxmemory-policy evicts, such as 1,2. The others never lose a key "
          "to eviction. Cluster mode accepts only all. Equal on all nodes."),
-     kLevelOfVersion12},
+     /*level=*/3},
     {&KeyspaceOptions::maxmemory_protected_percent,
      Int("storage.maxmemory-protected-percent", {}, kFromField, 1, 100, kRedis | kMutable,
          "Share of maxmemory for all databases that maxmemory-evict-databases leaves out. Above "
          "it, commands that need more memory are refused in these databases. Equal on all nodes."),
-     kLevelOfVersion12},
+     /*level=*/3},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
          "Number of keys sampled for each eviction. Higher values are more accurate but use more "

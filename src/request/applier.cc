@@ -29,7 +29,7 @@
 #include "keyspace/tier/spiller.h"
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
-#include "raft/core/message.h"
+#include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/read_lease.h"
 #include "raft/node/replay_cost.h"
@@ -58,7 +58,6 @@ namespace {
 
 static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
 static_assert(keyspace::kSlotsPerStripe == raft::ReadLease::kStripeSlots);
-static_assert(keyspace::kLevelOfVersion12 == raft::kReceiptFeatureLevel);
 
 constexpr char kExecName[] = "exec";
 
@@ -167,6 +166,8 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
   if (progress_.index != entry.index) {
+    if (envelope.feature_level < raft::kBaseFeatureLevel) [[unlikely]]
+      return raft::CheckNotOutdated(envelope.feature_level);
     if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
     progress_ = {.index = entry.index,
                  .position = {.access = {.now_ms = clock_.now_ms,

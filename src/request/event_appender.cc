@@ -66,12 +66,7 @@ std::string EventAppender::fault() const {
                           losses.empty() ? "" : "; ", Printable(rule.stream, 64), rule.db,
                           loss.count, ExplainLoss(loss.reason));
   }
-  if (!losses.empty()) return losses;
-  MutexLock lock(mu_);
-  for (const auto& [record, text] : faults_) {
-    if (keyspace_.records().Find(record) != nullptr) return text;
-  }
-  return {};
+  return losses;
 }
 
 bool EventAppender::Begin(keyspace::StripeSet own, const keyspace::AccessContext& access) {
@@ -122,7 +117,7 @@ void EventAppender::OnCommandDone(const keyspace::Cause& cause) {
   // NoteEarlyLosses would not notice that a longer stream has taken the place of a rule's own.
   const auto note_replaced = [this](size_t i) {
     const EventRule& rule = (*list_)[i];
-    if (!keeps_unread() || !keyspace_.slots().serves(KeySlot(rule.stream))) return;
+    if (!keyspace_.slots().serves(KeySlot(rule.stream))) return;
     EventLoss::Add(keyspace_.records(), rule, std::exchange(pending_[i].unacknowledged, 0),
                    EventLoss::Reason::kDeleted);
   };
@@ -170,9 +165,7 @@ void EventAppender::Queue(size_t rule, Event event) {
   pending.bytes += event.bytes();
   queued_bytes_ += event.bytes();
   pending.events.push_back(std::move(event));
-  if (!keeps_unread()) {
-    if (pending.events.size() > (*list_)[rule].length_max) DropOldest(pending);
-  } else if (std::cmp_greater(queued_bytes_, kQueuedEventBytesMin)) {
+  if (std::cmp_greater(queued_bytes_, kQueuedEventBytesMin)) {
     const int64_t growth = commands::Budget(keyspace_).growth_left();
     const int64_t limit = std::clamp(growth, kQueuedEventBytesMin, kQueuedEventBytesMax);
     while (std::cmp_greater(queued_bytes_, limit))
@@ -286,25 +279,14 @@ size_t EventAppender::AddEntries(const EventRule& rule, const std::deque<Event>&
 }
 
 void EventAppender::Append(const EventRule& rule, const Pending& pending) {
-  if (keeps_unread()) NoteEarlyLosses(rule, pending);
+  NoteEarlyLosses(rule, pending);
   const uint64_t sequence = ResumeSequence(rule, pending);
   const size_t count = pending.events.size();
   if (count == 0) return;
-  const keyspace::Stream* const stream =
-      keeps_unread() ? rule.FindStream(keyspace_, access_) : nullptr;
+  const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
   const uint64_t length = stream != nullptr ? rule.RetainedLength(*stream, count) : rule.length_max;
   const size_t lost = count - AddEntries(rule, pending.events, sequence, length);
-  if (keeps_unread())
-    EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kAppendFailed);
-  const bool unrecorded = lost != 0 && !keeps_unread();
-  MutexLock lock(mu_);
-  if (!unrecorded && faults_.empty()) [[likely]]
-    return;
-  const std::string record = EventRule::RecordName(rule.db, rule.stream);
-  if (!unrecorded) return void(faults_.erase(record));
-  faults_[record] =
-      fmt::format("events for the stream {} of database {} are lost: {}",
-                  Printable(rule.stream, 64), rule.db, reply_.substr(1, reply_.size() - 3));
+  EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kAppendFailed);
 }
 
 bool EventAppender::Call(const EventRule& rule, commands::Args args) {

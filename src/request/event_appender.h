@@ -5,17 +5,14 @@
 
 #include <cstdint>
 #include <deque>
-#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
-#include "base/mutex.h"
 #include "commands/core/key_events.h"
 #include "keyspace/change.h"
 #include "keyspace/event_rules.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/types/stream.h"
 
 namespace kiwi::request {
@@ -42,7 +39,7 @@ class EventAppender final : private keyspace::EventListener {
   }
 
   // Describes the events that the rules have lost, or returns an empty string.
-  std::string fault() const KIWI_EXCLUDES(mu_);
+  std::string fault() const;
 
  private:
   struct Event {
@@ -89,7 +86,6 @@ class EventAppender final : private keyspace::EventListener {
   size_t AddEntries(const keyspace::EventRule& rule, const std::deque<Event>& events,
                     uint64_t sequence, uint64_t length_max);
   void NoteEarlyLosses(const keyspace::EventRule& rule, const Pending& pending);
-  bool keeps_unread() const { return access_.feature_level >= keyspace::kLevelOfVersion12; }
   // Runs a write as a part of the record. Returns false if it has failed.
   bool Call(const keyspace::EventRule& rule, commands::Args args);
   keyspace::Db DbOf(const keyspace::EventRule& rule) const {
@@ -108,10 +104,6 @@ class EventAppender final : private keyspace::EventListener {
   std::vector<commands::ChangedKey> changed_;  // By the current command,
   std::vector<int> replaced_;                  // like these databases.
   std::string reply_;
-
-  mutable Mutex mu_;
-  // Stands in for keyspace::EventLoss below kLevelOfVersion12.
-  std::map<std::string, std::string> faults_ KIWI_GUARDED_BY(mu_);  // By the name of the record.
 };
 
 }  // namespace kiwi::request

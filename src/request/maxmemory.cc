@@ -13,7 +13,6 @@
 #include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "keyspace/event_rules.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/batch.h"
@@ -632,12 +631,8 @@ bool MemoryLimiter::ReserveForwarded(uint64_t bytes) {
   if (budget_.Take(limit_bytes(), bytes)) return true;
   if (!evictor_.enabled()) return false;
   // The follower has evicted keys for the write, but this node may not have applied that yet. The
-  // write's own bytes do not count, or small writes would starve a large one. Followers of version
-  // 0.11 reserve for each piece of an upload, so their uploads would wait for each other.
-  if (node_->feature_level() < keyspace::kLevelOfVersion12 ||
-      budget_.Missing(UpdateCeiling(), 0) == 0) {
-    return budget_.Take(/*limit=*/0, bytes);
-  }
+  // write's own bytes do not count, or small writes would starve a large one.
+  if (budget_.Missing(UpdateCeiling(), 0) == 0) return budget_.Take(/*limit=*/0, bytes);
   near_limit_();
   return false;
 }
@@ -677,8 +672,7 @@ void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
 }
 
 bool MemoryLimiter::LogsHeadroom() const {
-  return keyspace_->Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0 &&
-         node_->feature_level() >= keyspace::kLevelOfVersion12;
+  return keyspace_->Get(&keyspace::KeyspaceOptions::apply_growth_limit) != 0;
 }
 
 void MemoryLimiter::Release(Batch& batch) {

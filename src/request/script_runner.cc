@@ -15,7 +15,6 @@
 #include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/script_host.h"
-#include "keyspace/feature_level.h"
 #include "raft/node/node.h"
 #include "request/admission.h"
 #include "request/errors.h"
@@ -233,9 +232,8 @@ std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request,
   constexpr size_t kBytesPerRefresh = 32 << 10;
   if (!pubsub_->AnySubscribers()) return std::nullopt;
   const bool names_publish = MayPublish(args, target);
-  std::optional<std::string> delta;
-  if (node_->feature_level() >= keyspace::kLevelOfVersion12) delta.emplace();
-  if (delta && (names_publish || !ShowsItsCommands(target))) {
+  std::optional<std::string> delta(std::in_place);
+  if (names_publish || !ShowsItsCommands(target)) {
     // After a burst of subscriptions, calls wait for one refresh instead of each logging the burst.
     // The limit rises with each wait, so that lasting changes cannot starve a call.
     const size_t waits = request.refresh_waits;
@@ -254,7 +252,7 @@ std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request,
     if (const std::optional<Step> step = ReserveDelta(batch, request, delta->size())) return step;
   }
   *receivers = commands::ReceiverCounts::Encode(
-      *pubsub_, names_publish ? commands::ScriptInputs(args) : Args(), delta);
+      *pubsub_, names_publish ? commands::ScriptInputs(args) : Args(), *delta);
   return std::nullopt;
 }
 

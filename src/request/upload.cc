@@ -15,7 +15,6 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/spec.h"
 #include "keyspace/change.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/command_kind.h"
@@ -168,7 +167,6 @@ Upload::Upload(raft::Node& node, MemoryBudget& budget, Batch& batch)
       budget_(budget),
       batch_(batch),
       args_(*batch.large_args),
-      opens_all_(node.feature_level() >= keyspace::kLevelOfVersion12),
       repeats_left_(kRepeatsMax) {}
 
 runtime::Future<Status> Upload::Begin(raft::Node& node, MemoryBudget& budget, Batch& batch) {
@@ -216,13 +214,12 @@ bool Upload::TakeNext(Piece* piece) {
   if (next_ == args_.arguments[argument_].bytes.size()) {
     if (in_flight_ > 0 || argument_ + 1 == args_.arguments.size()) return false;
     ++argument_;
-    next_ = held_ = opens_all_ ? kOpeningBytes : 0;
+    next_ = held_ = kOpeningBytes;
     given_back_ = 0;
   }
   const uint64_t size = args_.arguments[argument_].bytes.size();
   const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
-  uint64_t growth = next_ == 0 ? batch_.pass.reservation.growth : 0;
-  if (!opens_all_) growth = std::min(growth, size);
+  const uint64_t growth = next_ == 0 ? batch_.pass.reservation.growth : 0;
   batch_.pass.reservation.growth -= growth;
   *piece = {
       .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
@@ -236,8 +233,9 @@ void Upload::Propose(const Piece& piece) {
                 {argument.id, std::to_string(argument.bytes.size()), std::to_string(begin)});
     call.emplace_back(argument.bytes.substr(begin, end - begin));
   };
-  // The first piece opens the other uploads, and the later ones keep them alive.
-  for (size_t i = 0; opens_all_ && i < args_.arguments.size(); ++i) {
+  // The first piece opens the other uploads, so that all of the command's memory is granted at once
+  // and begun uploads never wait for each other. The later pieces keep them alive.
+  for (size_t i = 0; i < args_.arguments.size(); ++i) {
     if (i != piece.argument) add(args_.arguments[i], 0, piece.begin == 0 ? kOpeningBytes : 0);
   }
   add(args_.arguments[piece.argument], piece.begin, piece.end);
@@ -265,8 +263,7 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   const uint64_t held = result->count;
   if (held > held_) {
     if (held_ == 0) {
-      const size_t opened_end = opens_all_ ? args_.arguments.size() : piece.argument + 1;
-      for (size_t i = piece.argument; i < opened_end; ++i)
+      for (size_t i = piece.argument; i < args_.arguments.size(); ++i)
         ReleaseMemory(args_.arguments[i].bytes.size());
     }
     held_ = held;

@@ -96,9 +96,6 @@ class Upload {
   MemoryBudget& budget_;
   Batch& batch_;
   LargeArgs& args_;
-  // The first piece also opens the other arguments, so that all of the command's memory is granted
-  // and counted at once, and begun uploads never wait for each other. Version 0.11 cannot do that.
-  const bool opens_all_;
   const runtime::Future<Status> done_;
 
   Mutex mu_;

@@ -26,7 +26,6 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
 #include "request/internal_write.h"
@@ -184,9 +183,7 @@ IndexRef FindIndexToChange(Context& ctx, std::string_view name,
 // the user's rights were checked.
 void BindToIndexes(const Context& ctx, const search::Index& first, const search::Index& second,
                    std::vector<std::string>* change) {
-  if (ctx.session->user().permissions.unrestricted() ||
-      ctx.server->path->node.feature_level() < keyspace::kLevelOfVersion12)
-    return;
+  if (ctx.session->user().permissions.unrestricted()) return;
   change->insert(change->begin() + 2, {std::to_string(first.checksum()),
                                        std::to_string(second.checksum()), std::string()});
 }
@@ -545,7 +542,6 @@ uint64_t GrowthOfDefinition(Args args, const keyspace::Db*) {
 
 Cost CostOfDefinition(const Command& command, Args args, const keyspace::Db& db) {
   Cost cost = CostOfSearch(command, args, db);
-  if (db.access().feature_level < keyspace::kLevelOfVersion12) return cost;
   cost.growth = static_cast<int64_t>(search::DefinitionBytes(args));
   cost.work += cost.growth;
   cost.target = args[1];

@@ -3,7 +3,6 @@
 #include <string>
 
 #include "base/memory_usage.h"
-#include "keyspace/feature_level.h"
 #include "request/engine.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
@@ -49,8 +48,7 @@ void Cron::Tick() {
   parts_.backups.fetches.DropIdle();
   parts_.pubsub.Maintain();
   const raft::Node& node = parts_.engine->node();
-  const bool relays = !node.is_leader() && node.feature_level() >= keyspace::kLevelOfVersion12;
-  parts_.pubsub.FetchUnheard(relays ? node.leader() : raft::kNoNode);
+  parts_.pubsub.FetchUnheard(node.is_leader() ? raft::kNoNode : node.leader());
   parts_.invalidations.Maintain();
   parts_.feed.Maintain(now_ms);
   if (!parts_.dispatcher.draining()) LogWallClock();

@@ -8,7 +8,6 @@ from testing.resp import info
 from testing.wait import wait_until
 
 HOLD = "raft.feature-level-max"
-BASE_LEVEL = 2  # The level of version 0.11.
 RELEASED_LEVEL = 3  # The level of version 0.12, which is the last release.
 LEVEL = 4  # The level of kiwi-server.
 CHECKOUT = paths.ROOT / ".cache" / "last-release"  # deps/last_release.sh builds it.

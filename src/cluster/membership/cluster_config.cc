@@ -11,7 +11,6 @@
 #include "base/fields.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "request/engine.h"
 #include "request/internal_write.h"
@@ -83,7 +82,6 @@ struct NodeSettings {
 struct SettingsAnnouncement {
   std::string at_start;
   std::string now;
-  // Version 0.11 skips these fields.
   bool derives_growth_limit = false;
   std::string password_file_hash;
 
@@ -222,8 +220,7 @@ Status ClusterConfig::Prepare() {
       FirstUsersCommand()};
   if (auto known = configured_users_.MakeKnownFileCommand(); !known.empty())
     first.push_back(std::move(known));
-  if (level >= keyspace::kLevelOfVersion12)
-    first.push_back(acl::MakePasswordFileCommand({}, configured_users_.password_file_hash()));
+  first.push_back(acl::MakePasswordFileCommand({}, configured_users_.password_file_hash()));
   engine_.SetFirstCommands(first, level);
   return PresumeNewestUsers();
 }
@@ -256,8 +253,7 @@ void ClusterConfig::PresumeConfiguredUsers() {
   keyspace::Records users;
   if (!IsOnlyMember(engine_) || users_after_log_.empty() || !users.Load(users_after_log_).ok())
     return;
-  for (const auto& write : PlanOwnUsers(users, engine_.node().options().feature_level))
-    commands::ApplyUserChange(write, users);
+  for (const auto& write : PlanOwnUsers(users)) commands::ApplyUserChange(write, users);
   users_.Presume(users);
 }
 
@@ -277,19 +273,18 @@ void ClusterConfig::ApplyIfAlone() {
   ApplyUsers();
 }
 
-std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(const keyspace::Records& records,
-                                                                  uint64_t feature_level) const {
+std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
+    const keyspace::Records& records) const {
   acl::AclUserTable wanted = configured_users_.table();
   const std::string& hash = configured_users_.password_file_hash();
   const keyspace::Records::Text recorded = records.Find(acl::kPasswordFileRecord);
   const acl::AclUserRules present = acl::UserInRecords(records, acl::kDefaultUser)->rules;
   const bool configured = wanted.contains(acl::kDefaultUser);
-  const bool tracks_file =
-      recorded != nullptr || (configured && feature_level >= keyspace::kLevelOfVersion12);
+  const bool tracks_file = recorded != nullptr || configured;
   // Without a record, as after an upgrade, a configured password is presumed to be this file's.
   const bool had_file = recorded != nullptr
                             ? !recorded->empty()
-                            : tracks_file && acl::CameFromFile(records, acl::kDefaultUser);
+                            : configured && acl::CameFromFile(records, acl::kDefaultUser);
   // Removing the option removes the file's password, but not one that a command has set.
   const bool outlives_file = had_file && recorded != nullptr && !configured &&
                              present.passwords != std::vector<std::string>{*recorded};
@@ -306,8 +301,7 @@ std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(const keyspace
 
 void ClusterConfig::ApplyUsers() {
   Status changed;
-  for (const auto& write :
-       PlanOwnUsers(engine_.keyspace().records(), engine_.node().feature_level())) {
+  for (const auto& write : PlanOwnUsers(engine_.keyspace().records())) {
     if (changed.ok()) changed = request::ExecuteInternalChange(engine_.node(), write);
   }
   users_.NoteCaughtUp();
@@ -429,7 +423,7 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
 std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
     const SettingsView& view) const {
   if (!view.decides || view.AwaitsFeatureLevel()) return std::nullopt;
-  if (!view.password_write.empty() && view.feature_level >= keyspace::kLevelOfVersion12 &&
+  if (!view.password_write.empty() &&
       view.AllHavePasswordFile(configured_users_.password_file_hash()))
     return SettingsChange{.write = {}, .record = view.password_write};
   // Without a record, a value in force may stem from a CONFIG SET, so no configured value is new.

@@ -97,8 +97,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   // its previous users.
   Status PresumeNewestUsers();
   // Returns the writes that give a node without peers its configured users.
-  std::vector<std::vector<std::string>> PlanOwnUsers(const keyspace::Records& records,
-                                                     uint64_t feature_level) const;
+  std::vector<std::vector<std::string>> PlanOwnUsers(const keyspace::Records& records) const;
   void ApplyUsers();
   void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe

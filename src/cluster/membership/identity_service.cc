@@ -26,7 +26,6 @@
 #include "cluster/membership/impl.h"
 #include "cluster/membership/remote_nodes.h"
 #include "commands/acl/file.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/keyspace.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
@@ -469,12 +468,6 @@ Status IdentityService::AskForToken(NodeView self, const Address& leader) {
   KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
   self.peers.cluster_enabled = start.peers.cluster_enabled;
   self.peers.bootstrap = start.peers.bootstrap;
-  if (self.self.standby) {
-    // A leader of version 0.11 would ignore the option, and promote this node.
-    KIWI_ASSIGN_OR_RETURN(const NodeView view, Ask(leader, identity::kHello));
-    if (view.membership.FeatureLevel() < keyspace::kLevelOfVersion12)
-      return {StatusCode::kConfig, "raft.standby needs feature level 3; finish the upgrade first"};
-  }
   KIWI_ASSIGN_OR_RETURN(const JoinToken token, Ask(leader, identity::kAskToJoin, self));
   return Take(token);
 }

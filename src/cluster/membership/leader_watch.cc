@@ -7,7 +7,6 @@
 
 #include "base/clock.h"
 #include "base/log.h"
-#include "keyspace/feature_level.h"
 #include "raft/core/quorum.h"
 #include "raft/node/node.h"
 
@@ -130,7 +129,6 @@ int64_t LeaderWatch::RoundNs() const {
 
 void LeaderWatch::Tick() {
   if (!node_.is_leader()) return SendPings();
-  if (node_.feature_level() < keyspace::kLevelOfVersion12) return;
   const int64_t now_ns = node_.runtime().NowNs();
   if (now_ns < round_end_ns_) return thread_.WakeAfter(runtime::Duration(round_end_ns_ - now_ns));
   round_end_ns_ = now_ns + RoundNs();

@@ -6,7 +6,6 @@
 
 #include "base/log.h"
 #include "cluster/membership/impl.h"
-#include "keyspace/feature_level.h"
 #include "raft/core/confchange.h"
 #include "raft/core/quorum.h"
 #include "raft/identity/view.h"
@@ -201,7 +200,6 @@ void MembershipManager::DemoteLeaving(const raft::NodeStatus& status,
 void MembershipManager::DemoteStandby(const raft::NodeStatus& status) {
   const raft::Membership& membership = status.membership;
   const raft::NodeId self = options_.self.id;
-  if (membership.FeatureLevel() < keyspace::kLevelOfVersion12) return;
   if (options_.self.standby) {
     if (2 * CountRegularVoters(membership) < membership.voters.size()) return;
     const auto successor = std::ranges::find_if(status.peers, [&](const auto& peer) {

@@ -7,7 +7,6 @@
 #include "base/log_hosts.h"
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
-#include "keyspace/feature_level.h"
 #include "raft/node/node.h"
 #include "request/thread_state.h"
 
@@ -54,8 +53,7 @@ void PeerRouter::Send(raft::Message message) {
   // peer's votes or acknowledgements. The peer's log may differ from that of the member that this
   // node knows under the same id.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
-  const bool prefers_data_link = parts_.node->feature_level() >= keyspace::kLevelOfVersion12;
-  parts_.transport->Send(std::move(message), prefers_data_link);
+  parts_.transport->Send(std::move(message));
 }
 
 void PeerRouter::SendSnapshot(raft::Message message) { parts_.snapshots->Send(std::move(message)); }

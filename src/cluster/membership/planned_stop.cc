@@ -126,11 +126,7 @@ std::map<raft::NodeId, StopPhase> PlannedStop::Announce(StopPhase phase) {
   std::map<raft::NodeId, StopPhase> phases;
   for (auto& [peer, reply] : replies) {
     const Result<StopPhase> answer = reply.Wait(deadline);
-    if (answer.ok()) {
-      phases[peer] = *answer;
-    } else if (answer.status().code() == StatusCode::kConfig) {
-      phases[peer] = StopPhase::kRunning;  // Version 0.11 does not serve the method.
-    }
+    if (answer.ok()) phases[peer] = *answer;
   }
   return phases;
 }

@@ -122,8 +122,7 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
 
 // Turns a selector's rules into a command bitmap. Skips unknown command names, which another Kiwi
 // version may have stored.
-AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules,
-                                                 uint64_t feature_level) {
+AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
   for (const std::string& rule : rules.commands) {
     if (rule == "+@all") {
@@ -136,10 +135,6 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules,
     CommandSet set;
     if (name.starts_with('@')) {
       set = SetOfCategory(name.substr(1));
-      if (feature_level < keyspace::kLevelOfVersion12 &&
-          (commands::EqualsIgnoreCase(name, "@admin") ||
-           commands::EqualsIgnoreCase(name, "@dangerous")))
-        set &= ~SetOfCategory("search");
     } else if (const commands::Command* const command =
                    commands::CommandTable::Get().FindByName(name)) {
       set = SetOf(*command);
@@ -160,9 +155,9 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules,
   return selector;
 }
 
-AclPermissions::AclPermissions(const AclUserRules& rules, uint64_t feature_level) {
+AclPermissions::AclPermissions(const AclUserRules& rules) {
   for (const AclSelectorRules& selector : rules.selectors) {
-    selectors_.push_back(Compile(selector, feature_level));
+    selectors_.push_back(Compile(selector));
     const Selector& compiled = selectors_.back();
     unrestricted_ = unrestricted_ || (compiled.all_commands && compiled.rules.all_keys &&
                                       compiled.rules.all_channels && !compiled.rules.databases);

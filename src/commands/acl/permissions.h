@@ -19,7 +19,6 @@
 #include "base/mutex.h"
 #include "commands/acl/rules.h"
 #include "commands/core/command.h"
-#include "keyspace/feature_level.h"
 
 namespace kiwi::acl {
 
@@ -51,9 +50,7 @@ inline constexpr std::string_view kOptionDenied = " denied due to insufficient A
 
 class AclPermissions {
  public:
-  // A logged script needs the ACL categories of its entry's feature level.
-  explicit AclPermissions(const AclUserRules& rules,
-                          uint64_t feature_level = keyspace::kNewestFeatureLevel);
+  explicit AclPermissions(const AclUserRules& rules);
 
   // Returns true if everything is allowed, including the commands of future versions.
   bool unrestricted() const { return unrestricted_; }
@@ -95,7 +92,7 @@ class AclPermissions {
   };
   class KeyCache;
 
-  static Selector Compile(const AclSelectorRules& rules, uint64_t feature_level);
+  static Selector Compile(const AclSelectorRules& rules);
   static bool Includes(const Selector& wide, const Selector& narrow);
   static const CommandSet& Everything();
   static CommandSet SetOf(const commands::Command& command);

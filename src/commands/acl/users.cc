@@ -266,7 +266,7 @@ namespace {
 
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
-// Takes the place of kNoChannelsRule, for which version 0.11 takes any unknown word.
+// Takes the place of kNoChannelsRule in a recovery, which also forgets the password file.
 constexpr std::string_view kRecoveryContext = "recovery";
 
 std::string JoinNames(const AclUserTable& users) {

@@ -21,7 +21,6 @@
 #include "commands/acl/permissions.h"
 #include "commands/acl/rules.h"
 #include "commands/core/command.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 
 namespace kiwi::acl {
@@ -39,12 +38,12 @@ inline constexpr std::string_view kPasswordFileRecord = "users-password-file";
 // Immutable: a changed user is a new object.
 struct AclUser {
   AclUser(std::string_view user_name, uint64_t user_life, AclUserRules user_rules,
-          uint64_t record_digest = 0, uint64_t feature_level = keyspace::kNewestFeatureLevel)
+          uint64_t record_digest = 0)
       : name(user_name),
         life(user_life),
         digest(record_digest),
         rules(std::move(user_rules)),
-        permissions(rules, feature_level) {}
+        permissions(rules) {}
 
   const std::string name;
   // An id that survives changes to the user. A user that is deleted and recreated gets a new id.
@@ -184,8 +183,8 @@ inline constexpr std::string_view kKnownFileCommand = "_users-known";
 // file must not undo the changes made since. Arguments: <digest> [<user> <record>] ...
 inline constexpr std::string_view kEditedUsersCommand = "_users-edited";
 // Changes kPasswordFileRecord from <previous> to <hash>, and makes a hash that is not empty the
-// only password of the default user. Without <previous>, it only creates a missing record. Needs
-// keyspace::kLevelOfVersion12. Arguments: <hash> [<previous>]
+// only password of the default user. Without <previous>, it only creates a missing record.
+// Arguments: <hash> [<previous>]
 inline constexpr std::string_view kPasswordFileCommand = "_users-password";
 
 // The common name prefix of all internal commands that change ACL users.

@@ -9,7 +9,6 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/key_access.h"
 #include "commands/core/runaways.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
@@ -311,10 +310,7 @@ bool Afford(const Command& command, Args args, const Db& db, Budget* budget) {
 
 int TargetDatabase(const Command& command, Args args, const Db& db) {
   const CommandSpec& spec = *command.spec;
-  if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores ||
-      db.access().feature_level < keyspace::kLevelOfVersion12) {
-    return db.index();
-  }
+  if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores) return db.index();
   std::vector<int> positions;
   spec.find_databases(args, &positions);
   int64_t index = 0;

@@ -161,8 +161,7 @@ inline bool IsAlwaysAffordable(const Command& command) {
 [[nodiscard]] bool Afford(const Command& command, Args args, const keyspace::Db& db,
                           Budget* budget);
 
-// Returns the database of the call's target key. It differs from `db` only for COPY with DB, and
-// only from keyspace::kLevelOfVersion12.
+// Returns the database of the call's target key. It differs from `db` only for COPY with DB.
 int TargetDatabase(const Command& command, Args args, const keyspace::Db& db);
 
 // Returns the growth of a write that stores its arguments.

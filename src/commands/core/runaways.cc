@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/coding.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/records.h"
 
 namespace kiwi::commands {
@@ -25,10 +24,7 @@ uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
   return GetFixed(&in, &index) && GetFixed(&in, &count) && index == log_index ? count : 0;
 }
 
-bool CountsAllRunaways(const keyspace::AccessContext& access) {
-  // Entry 1 holds no client's write. Adoption replays a whole AOF at that index.
-  return access.log_index > 1 && access.feature_level >= keyspace::kLevelOfVersion12;
-}
+bool CountsAllRunaways(const keyspace::AccessContext& access) { return access.log_index > 1; }
 
 void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access) {
   std::string text;

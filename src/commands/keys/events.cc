@@ -18,7 +18,6 @@
 #include "commands/shared_state.h"
 #include "commands/types/stream_args.h"
 #include "keyspace/event_rules.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/stream.h"
 
@@ -211,18 +210,16 @@ constexpr CommandSpec kEventsSubcommands[] = {
     Spec("reset", EventsReset, 3, kWithData, kNoKeys,
          {"stream", "7.0.0", "O(1)",
           "Returns the number of events that a rule has lost, and sets it to 0."},
-         {.feature_level = keyspace::kLevelOfVersion12, .indirect_denial = DenialOfStream}),
+         {.indirect_denial = DenialOfStream}),
 };
 
 constexpr CommandSpec kEventsCommands[] = {
     Container("events", kEventsSubcommands, "7.0.0", "Manages durable keyspace events."),
     Spec(kResetEventsCommand, ResetEventLoss, 2, kShardWriteFlags, kNoKeys,
-         {"", "7.0.0", "O(1)", "Forgets the losses of a rule for events."},
-         {.feature_level = keyspace::kLevelOfVersion12}),
+         {"", "7.0.0", "O(1)", "Forgets the losses of a rule for events."}),
     Spec(kTrimEventsCommand, TrimEvents, 3, kWrite | kInternal, kDeletesFromKey,
          {"", "7.0.0", "O(N) where N is the number removed",
-          "Trims the stream of a rule for events."},
-         {.feature_level = keyspace::kLevelOfVersion12}),
+          "Trims the stream of a rule for events."}),
 };
 
 }  // namespace

@@ -21,7 +21,6 @@
 #include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_host.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/write_checksum.h"
 
 namespace kiwi::commands {
@@ -302,16 +301,14 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
                              .room = applied ? nullptr : &room};
   const bool repeats =
       ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
-  const lua::CallResult result = interpreter->Call(
-      program,
-      {.name = target.name,
-       .keys = ctx.args.subspan(3, key_count),
-       .args = ctx.args.subspan(3 + key_count),
-       .seed = ctx.seed,
-       .budget = work,
-       .repeats_program = repeats,
-       .portable_numbers = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12},
-      host, ctx.reply);
+  const lua::CallResult result = interpreter->Call(program,
+                                                   {.name = target.name,
+                                                    .keys = ctx.args.subspan(3, key_count),
+                                                    .args = ctx.args.subspan(3 + key_count),
+                                                    .seed = ctx.seed,
+                                                    .budget = work,
+                                                    .repeats_program = repeats},
+                                                   host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
@@ -399,13 +396,6 @@ void RunScript(Context& ctx) {
   const acl::AclUser* user = logged_user.get();
   if (ctx.session != nullptr)
     user = LoggedUser(ctx.session->user()) ? &ctx.session->user() : nullptr;
-  acl::AclUserRef at_level;
-  if (const uint64_t level = ctx.db.access().feature_level;
-      user != nullptr && level < keyspace::kLevelOfVersion12) {
-    at_level =
-        std::make_shared<acl::AclUser>(user->name, user->life, user->rules, user->digest, level);
-    user = at_level.get();
-  }
   ScriptHost host(ctx, target,
                   {.may_write = applied,
                    .read_only = form.read_only || no_writes,
@@ -481,8 +471,7 @@ constexpr CommandSpec kEvalCommands[] = {
          {.cost = MeteredCost}),
     Spec(kRefreshSubscribersCommand, RefreshSubscribers, 3, kWrite | kFast | kInternal, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of changes",
-          "Stores a node's subscriber counts for its scripts."},
-         {.feature_level = keyspace::kLevelOfVersion12}),
+          "Stores a node's subscriber counts for its scripts."}),
 };
 
 }  // namespace
@@ -582,8 +571,7 @@ std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logge
 size_t ScriptHeapBytesMax(const Context& ctx) {
   constexpr size_t kBytesMin = 16 << 20;
   const int64_t limit = ctx.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
-  if (limit == 0 || ctx.db.access().feature_level < keyspace::kLevelOfVersion12)
-    return lua::Heap::kBytes;
+  if (limit == 0) return lua::Heap::kBytes;
   return std::clamp(static_cast<size_t>(limit), kBytesMin, lua::Heap::kBytes);
 }
 

@@ -58,7 +58,7 @@ struct ScriptAdmission {
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.
   std::string_view renames;      // From Renames::Encode.
-  // Set for a logged call if apply-growth-limit is, from keyspace::kLevelOfVersion12.
+  // Set for a logged call if apply-growth-limit is.
   std::optional<Headroom> headroom;
 };
 

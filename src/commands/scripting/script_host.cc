@@ -23,7 +23,6 @@
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
 #include "keyspace/defrag_cursor.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/path.h"
 #include "keyspace/records.h"
 #include "keyspace/tier/spiller.h"
@@ -48,14 +47,6 @@ bool IsDeterministic(const Command& command) {
 // Returns true if every node must run the command, so that the script has to go through the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
-}
-
-// Returns true if the command has kDenyOom at the entry's feature level.
-bool AddsMemory(const Command& command, const keyspace::AccessContext& access) {
-  constexpr std::string_view kSinceVersion12[] = {"json.numincrby", "json.nummultby", "ft.aliasadd",
-                                                  "ft.aliasupdate"};
-  return command.Is(kDenyOom) && (access.feature_level >= keyspace::kLevelOfVersion12 ||
-                                  std::ranges::count(kSinceVersion12, command.spec->name) == 0);
 }
 
 // Returns true for an INFO that asks for the section with the versions. Scripts read them to choose
@@ -142,7 +133,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
     return std::string(admission.write_error);
   // Fail with OOM only before the script's first write. Failing later would leave partial writes,
   // which cannot be undone.
-  if (admission.out_of_memory && AddsMemory(command, ctx_.db.access()) && !has_written_ &&
+  if (admission.out_of_memory && command.Is(kDenyOom) && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
   }
@@ -241,7 +232,7 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
   const uint64_t start = observer == nullptr ? 0 : Ticks::Now();
   {
     const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
-    if (command->Is(kWrite) && ctx_.db.access().feature_level >= keyspace::kLevelOfVersion12) {
+    if (command->Is(kWrite)) {
       RunMeasured(*command, args, reply);
     } else {
       Run(*command, args, reply);
@@ -263,7 +254,7 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
   const keyspace::AccessContext& access = ctx_.db.access();
   // Charge PUBLISH for memory growth too, because a message stays in memory until all subscribers
   // have read it.
-  if (AddsMemory(command, access) || command.Is(Special::kPublish)) {
+  if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
       return reply.Error(kOverBudget);
@@ -383,15 +374,17 @@ constexpr size_t kChannelBytesMax = 1024;
 constexpr SubscriptionKind kPublishedKinds[] = {SubscriptionKind::kChannel,
                                                 SubscriptionKind::kShardChannel};
 // The first byte of the encoded counts. An empty encoding means that nobody subscribes.
-constexpr char kCountsOfVersion11 = '+';
+// Only a 0.12 node that had not yet seen its cluster leave level 2 has logged counts without a
+// delta.
+constexpr char kCountsOnly = '+';
 constexpr char kCountsAfterDelta = '*';
 
 }  // namespace
 
 std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels,
-                                   std::optional<std::string_view> delta) {
-  std::string encoded(1, delta ? kCountsAfterDelta : kCountsOfVersion11);
-  if (delta) PutLengthPrefixed(&encoded, *delta);
+                                   std::string_view delta) {
+  std::string encoded(1, kCountsAfterDelta);
+  PutLengthPrefixed(&encoded, delta);
   for (const std::string_view channel : channels) {
     if (channel.size() > kChannelBytesMax) continue;
     for (const SubscriptionKind kind : kPublishedKinds)
@@ -406,7 +399,7 @@ std::optional<uint64_t> ReceiverCounts::Find(SubscriptionKind kind, std::string_
   if (!std::exchange(decoded_, true)) Decode();
   const auto found = counts_.find({kind, channel});
   if (found != counts_.end()) return found->second;
-  if (encoded_.front() == kCountsOfVersion11) return 1;
+  if (encoded_.front() == kCountsOnly) return 1;
   if (!delta_) return std::nullopt;
   return delta_->Count(kind, channel, records, budget);
 }

@@ -31,10 +31,8 @@ class ReceiverCounts {
  public:
   // Encodes the receiver counts for the log record. `channels` are the keys and arguments of the
   // call, any of which may name a channel. `delta` covers all other channels. It comes from
-  // SubscriberTable::EncodeDelta, is empty if the script is not expected to publish, and must be
-  // nullopt below keyspace::kLevelOfVersion12.
-  static std::string Encode(const PubsubView& pubsub, Args channels,
-                            std::optional<std::string_view> delta);
+  // SubscriberTable::EncodeDelta, and is empty if the script is not expected to publish.
+  static std::string Encode(const PubsubView& pubsub, Args channels, std::string_view delta);
 
   // `encoded` is empty if nobody subscribes. Otherwise it must come from Encode, called either with
   // the same `channels` or with an empty list.
@@ -42,8 +40,7 @@ class ReceiverCounts {
   ReceiverCounts(std::string_view encoded, Args channels)
       : encoded_(encoded), channels_(channels) {}
 
-  // Returns the count, or nullopt if it is unknown. A call in the form of version 0.11 gets 1
-  // instead of nullopt. Charges `budget` for the search.
+  // Returns the count, or nullopt if it is unknown. Charges `budget` for the search.
   std::optional<uint64_t> Find(SubscriptionKind kind, std::string_view channel,
                                const keyspace::Records& records, Budget& budget);
 

@@ -10,7 +10,6 @@
 #include "base/status.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/value.h"
 
@@ -59,9 +58,7 @@ inline constexpr int64_t kJsonWorkPerByte = 4;
 
 // Only a call that is not logged has a session.
 inline json::Patterns JsonPatterns(const Context& ctx) {
-  if (ctx.session != nullptr) return json::Patterns::kAllowed;
-  return ctx.db.access().feature_level >= keyspace::kLevelOfVersion12 ? json::Patterns::kRefused
-                                                                      : json::Patterns::kUnknown;
+  return ctx.session != nullptr ? json::Patterns::kAllowed : json::Patterns::kRefused;
 }
 
 inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {

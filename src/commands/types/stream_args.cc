@@ -9,7 +9,6 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
-#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 
@@ -165,8 +164,7 @@ SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string
   if (created) {
     ReportEvents(ctx, {'t', "xgroup-createconsumer"});
     constexpr int64_t kConsumerBytes = 384;  // Includes the start of its pending list.
-    const bool pays_all = ctx.db.access().feature_level >= keyspace::kLevelOfVersion12;
-    Spend(ctx.budget, {.growth = ElementGrowth(name.size()) + (pays_all ? kConsumerBytes : 0)});
+    Spend(ctx.budget, {.growth = ElementGrowth(name.size()) + kConsumerBytes});
   }
   return {group.SeeConsumer(name, ctx.now_ms()), created};
 }

@@ -107,7 +107,6 @@ Status ImportPlan::PlanSettings(const std::string& info) {
     theirs.try_emplace("maxmemory-policy", policy);
     theirs.try_emplace("maxmemory", InfoField(info, "maxmemory"));
   }
-  if (!ours.empty()) ours.try_emplace(kEvictDatabases, "all");  // Version 0.11 lacks the setting.
   bool differs = false;
   for (const auto& [name, value] : theirs) {
     if (!ours.contains(name) || ours[name] == value) continue;

@@ -14,7 +14,6 @@ namespace kiwi::json {
 
 // How Path::Parse treats the operator =~ (pattern.h).
 enum class Patterns : uint8_t {
-  kUnknown,  // Refused with the error of version 0.11, which a logged script may have stored.
   kRefused,
   kAllowed,  // Only for operations that run on a single node.
 };
@@ -91,7 +90,7 @@ class Meter {
   int64_t bytes_left_;
   bool exhausted_ = false;
   bool refused_ = false;
-  Patterns patterns_ = Patterns::kUnknown;
+  Patterns patterns_ = Patterns::kRefused;
   memory::Reservation* reservation_ = nullptr;
   int64_t bytes_left_unreserved_ = 0;  // bytes_left_ at the call of ReserveFrom.
 };

@@ -227,7 +227,6 @@ class PathParser {
 
   // Parses "=~" and its pattern. *out is the left operand.
   bool ParseMatch(bool negated, Expression* out) {
-    if (meter_.patterns() == Patterns::kUnknown) return Fail(kNoPatterns);
     if (meter_.patterns() == Patterns::kRefused)
       return Fail(
           "a comparison, because writes and replicated scripts cannot use regular expressions");
@@ -287,16 +286,11 @@ class PathParser {
       out->op = name == "count" ? Op::kCount : Op::kValue;
       if (!Nested(&PathParser::ParseQuery, out)) return false;
     } else {
-      const bool is_pattern = name == "match" || name == "search";
-      return Fail(is_pattern && meter_.patterns() == Patterns::kUnknown ? kNoPatterns
-                                                                        : "length, count or value");
+      return Fail("length, count or value");
     }
     EatWhile(IsPathBlank);
     return Eat(")") || Fail("')'");
   }
-
-  static constexpr std::string_view kNoPatterns =
-      "a comparison, because regular expressions are not supported";
 
   const std::string_view text_;
   std::string_view rest_;

@@ -33,7 +33,6 @@ enum class MessageType : uint8_t {
   kReceipt,   // A lease holder has the log up to `index`, but not durably yet (read_lease.cc).
 };
 inline constexpr MessageType kLastMessageType = MessageType::kReceipt;
-inline constexpr uint64_t kReceiptFeatureLevel = 3;
 
 struct Message {
   MessageType type = MessageType::kHeartbeat;

@@ -16,8 +16,8 @@ using LogIndex = uint64_t;  // the first entry is 1
 
 inline constexpr NodeId kNoNode = 0;
 
-// The feature level that every build supports. Backups of version 0.10 carry this number.
-inline constexpr uint64_t kBaseFeatureLevel = 2;
+// The lowest feature level whose entries this build can apply: that of the previous release.
+inline constexpr uint64_t kBaseFeatureLevel = 3;
 
 // Maximum payload of an entry. The log, the transport and snapshots all accept entries up to this
 // size. Client requests have a lower limit (raft/node/proposal.h), so that an entry accepted by one

@@ -20,11 +20,10 @@ config::Rows NodeRows(NodeOptions& o) {
            "which "
            "may drift by clock-drift-percent. readindex: by asking a majority for each batch of "
            "reads."),
-      Enum("raft.follower-leases", &o.follower_leases, kFromField, "yes|no|auto", kMutable,
+      Bool("raft.follower-leases", &o.follower_leases, kFromField, kMutable,
            "Whether a follower that gets many reads serves them without asking the leader. They "
            "stay linearizable, because writes then wait for that follower too. The follower and "
-           "the leader both need this, and raft.read-mode lease. auto is a deprecated name for "
-           "yes."),
+           "the leader both need this, and raft.read-mode lease."),
       Int("raft.lease-backoff-ms", &o.lease_backoff_ms, kFromField, 0, 600000, kTestOnly,
           "Milliseconds for which a leader first refuses read leases to a follower that has "
           "delayed writes."),

@@ -18,7 +18,6 @@ enum class FsyncMode : uint8_t { kAlways, kEverysec, kNo };
 // How a leader confirms that it is still the leader before a read: by its lease, which requires
 // bounded clock drift, or by asking a quorum.
 enum class ReadMode : uint8_t { kLease, kReadIndex };
-enum class FollowerLeases : uint8_t { kYes, kNo, kAuto };  // kAuto: kYes, in files of 0.11
 enum class FailFast : uint8_t { kAuto, kYes, kNo };
 
 // When checkpoints are written, and how fast. Changed at run time by
@@ -58,7 +57,7 @@ struct NodeOptions {
   EntryTime clock;     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
-  FollowerLeases follower_leases = FollowerLeases::kYes;
+  bool follower_leases = true;
   int64_t lease_backoff_ms = 10'000;  // See HoldMonitor.
   // How long reads and writes wait for a leader. If the leader is lost while a write is in flight,
   // the write waits twice this long to learn its outcome.

@@ -144,8 +144,7 @@ std::optional<int64_t> ReadIndexTracker::StopLeasing() {
 
 void ReadIndexTracker::SetOptions(const NodeOptions& changed) {
   mode_ = changed.read_mode;
-  follower_leases_ =
-      changed.follower_leases != FollowerLeases::kNo && changed.read_mode == ReadMode::kLease;
+  follower_leases_ = changed.follower_leases && changed.read_mode == ReadMode::kLease;
 }
 
 void ReadIndexTracker::Ask(Core& core) {
@@ -158,7 +157,7 @@ void ReadIndexTracker::Ask(Core& core) {
   queue_.Asked(*token, now_ns);
   if (!wants_lease) return;
   // A log in memory acknowledges at once.
-  core.SetReceipts(options_.log_on_disk && applied_->feature_level() >= kReceiptFeatureLevel);
+  core.SetReceipts(options_.log_on_disk);
   lease_.OnAsked(*token, now_ns);
   lease_asked_ns_ = now_ns;
 }

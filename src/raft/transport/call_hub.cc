@@ -220,7 +220,7 @@ void CallHub::SendReply(Channel& channel, bool bulk, uint64_t id, CallReply repl
 // --- connections ---
 
 // A call names no node id, and a node may have several names. But a hint shows that the callee
-// announces the called address. Version 0.11 announces none on a call connection.
+// announces the called address.
 Status CallHub::OnIntroduced(Link& link, const PeerIdentity& peer) {
   AddressHints& hints = security_.hints();
   hints.AddRelayed(peer);

@@ -80,7 +80,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   int port() const;
   void SetGroup(Group group);
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id, LogIndex membership);
-  void Send(Message message, bool prefers_data_link);
+  void Send(Message message);
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   size_t service_unsent(NodeId to, ServiceKind kind) const;
   void FlushData();
@@ -335,7 +335,7 @@ void Transport::Impl::UnknownPeer(NodeId id) {
   own_loop_.Wake();
 }
 
-void Transport::Impl::Send(Message message, bool prefers_data_link) {
+void Transport::Impl::Send(Message message) {
   const NodeId to = message.to;
   if (to == options_.self || to == kNoNode) return;
   if (message.from == kNoNode) message.from = options_.self;
@@ -349,9 +349,8 @@ void Transport::Impl::Send(Message message, bool prefers_data_link) {
     peer->counters->messages_dropped.fetch_add(1, std::memory_order_relaxed);
     return;
   }
-  const bool data =
-      UsesDataLink(message.type) || (prefers_data_link && UsesEitherLink(message.type) &&
-                                     peer->queue(QueueUse::kData) != nullptr);
+  const bool data = UsesDataLink(message.type) ||
+                    (UsesEitherLink(message.type) && peer->queue(QueueUse::kData) != nullptr);
   const fault::LinkVerdict verdict = faults_.Evaluate(options_.self, to);
   const std::shared_ptr<SendQueue> queue =
       peer->queue(data ? QueueUse::kData : QueueUse::kMessages);
@@ -456,9 +455,7 @@ void Transport::SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id,
                          LogIndex membership) {
   impl_->SetPeers(peers, last_id, membership);
 }
-void Transport::Send(Message message, bool prefers_data_link) {
-  impl_->Send(std::move(message), prefers_data_link);
-}
+void Transport::Send(Message message) { impl_->Send(std::move(message)); }
 Status Transport::SendService(NodeId to, ServiceKind kind, std::string payload) {
   return impl_->SendService(to, kind, std::move(payload));
 }

@@ -79,7 +79,7 @@ struct PeerIdentity {
   LogIndex membership = 0;  // index of the newest membership change that the sender has applied
   std::string host;         // the address at which other nodes reach the sender
   int port = 0;
-  std::vector<AddressHint> hints = {};  // The sender's connected members. Version 0.11 skips them.
+  std::vector<AddressHint> hints = {};  // The sender's connected members.
 
   bool Valid() const { return id != kNoNode && host.size() <= 255 && port >= 0 && port <= 65535; }
   static auto Fields(auto& p) {
@@ -282,9 +282,9 @@ class Transport {
                 LogIndex membership = 0);
 
   // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
-  // full; then OnUnreachable or OnDataDropped follows. With `prefers_data_link`, a message for
-  // which UsesEitherLink is true takes the data link while that is up. Version 0.11 refuses this.
-  void Send(Message message, bool prefers_data_link = false);
+  // full; then OnUnreachable or OnDataDropped follows. A message for which UsesEitherLink is true
+  // takes the data link while that is up.
+  void Send(Message message);
   // Queues a service message. If this returns ok, either the message arrives, in order with other
   // messages of the same priority, or OnServiceDown or OnDataDown is called. An error means that it
   // was not sent: kBusy (the queue is full), kNetwork (the stream is not connected), or

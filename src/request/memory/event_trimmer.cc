@@ -13,7 +13,6 @@
 #include "commands/shared_state.h"
 #include "commands/types/stream_args.h"
 #include "keyspace/event_rules.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/stream.h"
 #include "request/engine.h"
@@ -27,7 +26,6 @@ EventTrimmer::EventTrimmer(request::Engine* engine, scheduler::PriorityChannel* 
             [this](scheduler::UniqueTask&) { Run(); }) {}
 
 void EventTrimmer::Tick() {
-  if (engine_.node().feature_level() < keyspace::kLevelOfVersion12) return;
   if (!engine_.keyspace().event_rules().stripes().empty() || !DescribeBacklog().empty())
     task_.Schedule();
 }

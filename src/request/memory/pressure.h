@@ -33,7 +33,7 @@ class Pressure {
   struct Report {
     bool waits = false;
     uint64_t cut_bytes = 0;
-    uint64_t capacity_bytes = 0;  // See PressureControl. Version 0.11 skips it.
+    uint64_t capacity_bytes = 0;  // See PressureControl.
 
     static auto Fields(auto& r) { return std::tie(r.waits, r.cut_bytes, r.capacity_bytes); }
     bool operator==(const Report&) const = default;

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/clock.h"
-#include "keyspace/feature_level.h"
 #include "keyspace/tier/tier.h"
 #include "request/engine.h"
 
@@ -87,10 +86,8 @@ void PressureControl::UpdateCap() {
 }
 
 Result<raft::LogIndex> PressureControl::OldestFittingIndex(raft::NodeId peer) {
-  const bool reports =
-      capacity_bytes_ != 0 && engine_.node().feature_level() >= keyspace::kLevelOfVersion12;
   MutexLock lock(mu_);
-  if (reports && !capacities_.contains(peer))
+  if (capacity_bytes_ != 0 && !capacities_.contains(peer))
     return Status(StatusCode::kNetwork, "the peer has not reported its memory limit yet");
   UpdateCap();
   if (shrunk_to_bytes_ != 0 && SystemClock().MonotonicNs() - shrunk_at_ns_ < kShrinkStallNsMax)

@@ -53,8 +53,7 @@ struct ShardRequest {
   uint64_t cursor = 0;                 // For kDelete: 0, or the cursor of the previous reply.
   bool notes_access = true;            // See QueryOptions.
   PlanKind plan = PlanKind::kAggregate;
-  // Random, and equal in all requests of one command. It is 0 below kLevelOfVersion12, where a
-  // query cannot be cancelled, and `reply_bytes_max` does not apply.
+  // Random, and equal in all requests of one command.
   uint64_t id = 0;
   uint64_t reply_bytes_max = 0;  // The largest encoded reply that the caller accepts.
 };

@@ -240,7 +240,7 @@ void ShardResponder::Job::Succeed(std::string_view body, uint64_t cursor) {
 
 void ShardResponder::Job::Offer(std::string reply) {
   const uint64_t bytes = reply.size();
-  if (request_.id == 0 || bytes <= request_.reply_bytes_max) return Finish(std::move(reply));
+  if (bytes <= request_.reply_bytes_max) return Finish(std::move(reply));
   owner_.Withhold(request_.id, std::move(reply));
   Finish(Encode(ShardReply{.withheld_bytes = bytes}));
 }

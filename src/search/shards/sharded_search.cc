@@ -14,7 +14,6 @@
 #include "commands/acl/users.h"
 #include "commands/core/detached.h"
 #include "commands/core/session_view.h"
-#include "keyspace/feature_level.h"
 #include "raft/node/node.h"
 #include "search/node/replies.h"
 #include "search/node/service.h"
@@ -149,7 +148,7 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
     ctx.reply.Error("ERR with shards, a transaction or script cannot query an index");
     return std::nullopt;
   }
-  if (local_.node->feature_level() >= keyspace::kLevelOfVersion12) request.id = EntropySeed();
+  request.id = EntropySeed();
   auto call = std::static_pointer_cast<Call>(ctx.detached->state);
   // A reply from the last suspension may still be arriving.
   std::optional<MutexLock> lock(std::in_place, mu_);

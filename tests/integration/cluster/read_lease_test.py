@@ -20,7 +20,6 @@ from testing.leases import Holder, Renewer
 from testing.resp import encode, error_of, ok
 from testing.server import FAULTS
 from testing.shards import ENDED, key_slot, migrate_command, migrations
-from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 from testing.wait import wait_until
 
 LEASES = "raft.follower-leases"
@@ -168,9 +167,8 @@ def test_a_leader_that_lags_behind_its_commits_reads_unmarked_keys(start_cluster
     repeat("the first read has not waited for the write", attempt)
 
 
-@pytest.mark.parametrize("level", [BASE_LEVEL, LEVEL])
-def test_a_write_does_not_wait_for_a_holders_disk_once_all_nodes_know_receipts(start_cluster, level):
-    cluster = start_cluster(DURABLE | FAULTS | {HOLD: level}, metrics=True)
+def test_a_write_does_not_wait_for_a_holders_disk(start_cluster):
+    cluster = start_cluster(DURABLE | FAULTS, metrics=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
     ok(follower.command("FAULT.INJECT", "slow-disk", 300))
 
@@ -178,12 +176,11 @@ def test_a_write_does_not_wait_for_a_holders_disk_once_all_nodes_know_receipts(s
         holder.await_lease()
         ok(writer.command("SET", key, "new"))
         assert holder.read(("GET", "unwritten"), ("GET", key)) == [None, b"new"]
-        return holder.local or level == BASE_LEVEL
+        return holder.local
 
     with Holder(follower) as holder, leader.client() as writer:
         repeat("the write is acknowledged before the lease ends", attempt)
-    receipts = re.search(r'type="receipt",direction="out"} [1-9]', get(follower.metrics_port, "/metrics/raft")[1])
-    assert bool(receipts) == (level == LEVEL)
+    assert re.search(r'type="receipt",direction="out"} [1-9]', get(follower.metrics_port, "/metrics/raft")[1])
     ok(follower.command("FAULT.CLEAR"))
 
 

@@ -133,9 +133,3 @@ def test_the_standbys_of_all_shards_recover_together(start_shards):
     for node, key in zip(standbys, keys):
         wait_condition(node, "standby-votes")
         wait_until("the key has survived", lambda n=node, k=key: n.ask("GET", k) == b"kept")
-
-
-def test_a_standby_does_not_join_before_the_upgrade_has_ended():
-    cluster = Cluster({"raft.feature-level-max": 2}, size=0)
-    first = create([cluster.new_node(1).start(wait=False)])
-    wait_state(start_standby(cluster, first), "uninitialized", "raft.standby needs feature level 3")

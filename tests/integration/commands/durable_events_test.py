@@ -173,15 +173,6 @@ def test_the_events_of_one_write_are_bounded_in_bytes(start_node):
     assert listed(node, "lost") == [904]
 
 
-def test_maxlen_is_a_hard_limit_at_the_feature_level_of_0_11(start_node):
-    node = start_node({"raft.feature-level-max": 2, "maxmemory": "100mb"})
-    assert "quarter of maxmemory" in error_of(node.command(*"EVENTS ADD s PREFIX a ON set MAXLEN 10000".split()))
-    add_rule_with_group(node.command)
-    raise_events(node.command, 50)
-    assert node.command("XLEN", "log") == 10 and listed(node, "lost") == [0]
-    assert "feature level" in error_of(node.command("EVENTS", "RESET", "log"))
-
-
 def test_a_rule_outlives_its_author_and_names_its_readers(start_node):
     node = start_node()
     for user in ("author on ~* +@all", "worker on ~log +xreadgroup", "app on ~k* +@all", "gone off ~* +@all"):

@@ -200,9 +200,9 @@ RUNAWAYS = {
     "sort": lambda i: [("SORT", "ids", "BY", "p*", "ALPHA", "STORE", "target")]}
 
 
-@pytest.mark.parametrize("kind, level", [*[(kind, 3) for kind in RUNAWAYS], ("json", 2)])
-def test_a_pipeline_of_runaway_commands_is_cut_short(start_node, kind, level):
-    node = start_node({"storage.apply-work-limit": 100_000, "raft.feature-level-max": level})
+@pytest.mark.parametrize("kind", RUNAWAYS)
+def test_a_pipeline_of_runaway_commands_is_cut_short(start_node, kind):
+    node = start_node({"storage.apply-work-limit": 100_000})
     client = node.client()
     client.pipeline([("JSON.SET", "deep", "$", "[" * 100 + "1" + "]" * 100), ("RPUSH", "ids", *[1] * 50),
                      ("SET", "p1", "x" * 20_000)])
@@ -210,7 +210,7 @@ def test_a_pipeline_of_runaway_commands_is_cut_short(start_node, kind, level):
     replies = client.pipeline([call for i in range(20) for call in RUNAWAYS[kind](i)] + cheap)
     ran = str(replies).count(REFUSED)
     assert ran + str(replies).count("BUSY") == 20
-    assert ran == 20 if level == 2 else 3 <= ran < 10
+    assert 3 <= ran < 10
     assert replies[-1] == [b"[2]"]
     assert len(client.command("KEYS", "receipt*")) == (ran if kind == "once" else 0)
     digest = client.command("DEBUG", "DIGEST")

@@ -1,4 +1,4 @@
-"""maxmemory-evict-databases protects a queue beside a cache. Version 0.11 lacks it, so it waits for a feature level."""
+"""maxmemory-evict-databases protects a queue beside a cache."""
 import re
 
 import pytest
@@ -11,7 +11,6 @@ from testing.ports import free_port
 from testing.resp import encode, error_of, info, ok, pairs
 from testing.server import FAULTS, ConfiguredServer, Server
 from testing.suites import slow_except
-from testing.upgrades import BASE_LEVEL, HOLD
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "cache.md"
@@ -19,7 +18,6 @@ RECIPE, = headings(GUIDE, "Protect a database from eviction")
 LIST = "maxmemory-evict-databases"
 QUOTA = "maxmemory-protected-percent"
 PROTECTING = {"maxmemory": "4mb", "maxmemory-policy": "allkeys-lru", LIST: "1"}
-PINNED = {HOLD: BASE_LEVEL}
 JOBS = 500
 
 
@@ -184,31 +182,6 @@ def test_cluster_mode_refuses_a_list(start_shards):
     assert "only database 0" in error_of(start_shards(1).leader(0).command("CONFIG", "SET", LIST, 1))
 
 
-def test_config_set_waits_for_the_feature_level(start_cluster):
-    follower = start_cluster(STEADY | PINNED).followers()[0]
-    change = ("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", LIST, 1)
-    with follower.client() as client:
-        for reply in client.command(*change), client.pipeline([("MULTI",), change, ("EXEC",)])[-1][0]:
-            assert "needs feature level 3" in error_of(reply)
-    assert "needs feature level 3" in error_of(follower.command("CONFIG", "SET", QUOTA, 50))
-    assert policy_and_list(follower) == ("noeviction", "all")
-
-
-@pytest.mark.parametrize("size", slow_except(3, [1, 3]))
-@pytest.mark.parametrize("since", ["bootstrap", "restart"])
-def test_a_configured_policy_waits_together_with_its_list(start_cluster, size, since):
-    cluster = start_cluster(PINNED | (PROTECTING if since == "bootstrap" else {}), size)
-    for node in cluster.servers * (since == "restart"):
-        restart_with_options(cluster, node, PROTECTING)
-    for node in cluster.servers:
-        wait_until("the condition names the level",
-                   lambda: "waits for feature level 3" in node.conditions().get("settings-not-in-force", ""))
-        assert policy_and_list(node) == ("noeviction", "all")
-        restart_with_options(cluster, node, {HOLD: 0})
-    wait_until("the settings change", lambda: policy_and_list(node) != ("noeviction", "all"))
-    assert policy_and_list(node) == ("allkeys-lru", "1")
-
-
 def test_a_policy_waits_for_a_voter_that_lacks_the_list(start_cluster):
     cluster = start_cluster()
     for node, databases in zip(cluster.servers, ["1", "1", "all"]):
@@ -228,14 +201,8 @@ def test_a_cache_keeps_its_list_through_a_quorum_loss(start_cluster):
     assert policy_and_list(cluster.wait_serving()) == ("allkeys-lrfu", "1")
 
 
-@pytest.mark.parametrize("source, target", [(PROTECTING, {}), ({}, PROTECTING), (PROTECTING, PINNED)],
-                         ids=["copied", "kept", "refused"])
+@pytest.mark.parametrize("source, target", [(PROTECTING, {}), ({}, PROTECTING)], ids=["copied", "kept"])
 def test_an_import_unprotects_no_database(start_node, source, target):
     node = start_node(target)
-    done = ctl("import", f"redis://127.0.0.1:{start_node(source).port}", node=node)
-    if target == PINNED:
-        assert done.returncode != 0 and "--skip-settings" in done.stdout + done.stderr
-        assert policy_and_list(node) == ("noeviction", "all")
-    else:
-        succeeded(done)
-        assert policy_and_list(node) == ("allkeys-lru", "1")
+    succeeded(ctl("import", f"redis://127.0.0.1:{start_node(source).port}", node=node))
+    assert policy_and_list(node) == ("allkeys-lru", "1")

@@ -41,12 +41,11 @@ def test_only_a_script_that_is_not_logged_depends_on_the_account(start_node):
         assert client.command("EVAL", "redis.call('SET', 'k', 1) " + script, 0) == 1
 
 
-@pytest.mark.parametrize("level", [2, 3])
-def test_the_growth_limit_bounds_the_lua_heap(start_node, level):
-    client = start_node({"storage.apply-growth-limit": "16mb", "raft.feature-level-max": level}).client()
+def test_the_growth_limit_bounds_the_lua_heap(start_node):
+    client = start_node({"storage.apply-growth-limit": "16mb"}).client()
     script = "redis.call('SET', 'k', 1) local s = string.rep('x', 7e6) return #(s .. s)"
     reply = client.command("EVAL", script, 0)
-    assert reply == 14e6 if level == 2 else "not enough memory" in error_of(reply)
+    assert "not enough memory" in error_of(reply)
 
 
 def test_json_arithmetic_is_refused_above_maxmemory(client):
@@ -103,9 +102,8 @@ def test_all_nodes_and_a_replay_agree_on_the_headroom(start_cluster):
     wait_equal(cluster.servers)
 
 
-@pytest.mark.parametrize("level", [2, 3])
-def test_a_script_pays_for_what_its_short_writes_allocate(start_node, level):
-    client = start_node({"storage.apply-growth-limit": MB, "raft.feature-level-max": level}).client()
+def test_a_script_pays_for_what_its_short_writes_allocate(start_node):
+    client = start_node({"storage.apply-growth-limit": MB}).client()
     for count, first, write in [(200, ("SADD", *range(512)), ("SADD", "x")),
                                 (200, ("ZADD", *range(256)), ("ZADD", 1, "x")),
                                 (700, ("SETRANGE", 8191, "x"), ("APPEND", "x")),
@@ -113,7 +111,7 @@ def test_a_script_pays_for_what_its_short_writes_allocate(start_node, level):
         client.pipeline([("FLUSHALL",)] + [(first[0], i + 1, *first[1:]) for i in range(count)])
         reply = client.command("EVAL", "for i = 1, ARGV[1] do redis.call(ARGV[2], i, unpack(ARGV, 3)) end",
                                0, count, *write)
-        assert reply is None if level == 2 else "exceeded the limit" in error_of(reply), write
+        assert "exceeded the limit" in error_of(reply), write
 
 
 def test_a_key_pays_for_its_last_chunk_once_in_a_transaction(start_node):
@@ -142,27 +140,25 @@ def test_a_copy_takes_its_memory_at_once(start_node, add):
     wait_until("the copies are resident", lambda: int(info(client, "memory")["used_memory_rss"]) > before + 20 * MB)
 
 
-@pytest.mark.parametrize("level", [2, 3])
-def test_a_script_copies_only_what_fits_its_headroom(start_node, level):
-    client = start_node(NEARLY_FULL | {ACCOUNT: 0, "raft.feature-level-max": level}).client()
+def test_a_script_copies_only_what_fits_its_headroom(start_node):
+    client = start_node(NEARLY_FULL | {ACCOUNT: 0}).client()
     for i in range(100):
         client.command("SADD", "source", b"%100000d" % i)
     assert client.command("COPY", "source", "old") == 1
     ok(client.command("CONFIG", "SET", ACCOUNT, 8 * MB))
     for call in ("COPY", "source", "a"), ("SUNIONSTORE", "b", "source"), ("COPY", "source", "old", "REPLACE"):
         reply = client.command("EVAL", "return redis.call(unpack(ARGV))", 0, *call)
-        assert reply in (1, 100) if level == 2 else "exceed" in error_of(reply), call
-    assert client.command("EXISTS", "a", "b") == (2 if level == 2 else 0)
+        assert "exceed" in error_of(reply), call
+    assert client.command("EXISTS", "a", "b") == 0
 
 
-@pytest.mark.parametrize("level", [2, 3])
-def test_a_copy_to_another_database_is_charged(start_node, level):
-    client = start_node({"storage.apply-growth-limit": MB, "raft.feature-level-max": level}).client()
+def test_a_copy_to_another_database_is_charged(start_node):
+    client = start_node({"storage.apply-growth-limit": MB}).client()
     ok(client.command("SET", "k", "x" * 400_000))
     reply = client.pipeline([("MULTI",), *[("COPY", "k", "k", "DB", db) for db in range(1, 7)], ("EXEC",)])[-1]
-    assert reply == [1] * 6 if level == 2 else error_of(reply).startswith("EXECABORT")
+    assert error_of(reply).startswith("EXECABORT")
     reply = client.command("EVAL", "for db = 7, 12 do redis.call('COPY', 'k', 'k', 'DB', db) end", 0)
-    assert reply is None if level == 2 else "exceed" in error_of(reply)
+    assert "exceed" in error_of(reply)
 
 
 def test_a_script_does_not_pay_for_lists_that_shrink(start_node):

@@ -64,10 +64,11 @@ def test_a_rotation_refuses_no_client(start_cluster, file, backend):
 
 @pytest.mark.slow
 def test_only_a_changed_file_undoes_config_set(start_cluster, file):
-    nodes = start_cluster({"raft.feature-level-max": 2}).servers
-    ok(nodes[0].command("CONFIG", "SET", "requirepass", "manual"))
-    upgrade, unchanged, absent = {"requirepass-file": file, "raft.feature-level-max": 0}, {}, {"requirepass-file": ""}
-    for samples, args in enumerate((upgrade, unchanged, absent), 6):
+    nodes = start_cluster().servers
+    restart_and_settle(nodes, {"requirepass-file": file}, 6)
+    ok(run(nodes[0], "old", "CONFIG", "SET", "requirepass", "manual"))
+    unchanged, absent = {}, {"requirepass-file": ""}
+    for samples, args in enumerate((unchanged, absent), 7):
         restart_and_settle(nodes, args, samples)
         await_accepted(nodes, "manual")
     file.write_text("new")
@@ -76,11 +77,11 @@ def test_only_a_changed_file_undoes_config_set(start_cluster, file):
 
 
 def test_a_single_node_follows_only_a_change(file):
-    with contextlib.closing(Server({"requirepass-file": file, "raft.feature-level-max": 2}).start(wait=False)) as node:
+    with contextlib.closing(Server({"requirepass-file": file}).start(wait=False)) as node:
         await_accepted([node], "old")
         ok(run(node, "old", "CONFIG", "SET", "requirepass", "manual"))
-        upgrade, unchanged, absent = {"raft.feature-level-max": 0}, {}, {"requirepass-file": ""}
-        for args in upgrade, unchanged, absent, absent, {"requirepass-file": file}:
+        unchanged, absent = {}, {"requirepass-file": ""}
+        for args in unchanged, absent, absent, {"requirepass-file": file}:
             restart([node], args)
             assert accepted(node) == {"manual"}
         ok(run(node, "manual", "ACL", "SETUSER", "default", "reset", "on", ">manual", "~*", "+@all", "-keys"))

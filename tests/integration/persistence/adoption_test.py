@@ -159,18 +159,6 @@ def test_an_unused_node_does_not_adopt_its_own_save(node):
     assert not reports(restart(node))
 
 
-def test_a_directory_of_version_11_counts_as_holding_data(start_node):
-    node = start_node({"raft.feature-level-max": 2})
-    ok(node.command("SAVE"))
-    (node.folder / "file-ledger").unlink()
-    node.args.clear()
-    assert not reports(restart(node))
-    ok(node.command("SAVE"))
-    assert kept_files(node) == []
-    (node.folder / "dump.rdb").write_bytes(RDB)
-    assert restart(node).command("DBSIZE") == 0 and reports(node) == {IGNORED}
-
-
 def test_a_member_reports_a_file(cluster):
     cluster.wait_serving()
     follower = cluster.followers()[0]

@@ -21,7 +21,7 @@ from testing.resp import encode, error_of, fetch_backup, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, PROCESS_SECONDS, Server
 from testing.suites import slow_except
-from testing.upgrades import BASE_LEVEL, HOLD, next_build, supported_level
+from testing.upgrades import HOLD, RELEASED_LEVEL, next_build, supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
@@ -274,14 +274,14 @@ def test_the_archiver_continues_after_a_recovery_and_keeps_the_histories_apart(n
 
 
 def test_a_replayed_archive_has_the_level_of_its_last_entry(start_cluster, archive):
-    source, older = (start_cluster({HOLD: BASE_LEVEL}, 1).leader() for _ in range(2))
+    source, older = (start_cluster({HOLD: RELEASED_LEVEL}, 1).leader() for _ in range(2))
     catch_up(source, archive)
     source.stop()
     del source.args[HOLD]
     ok(source.start().command("SET", "a", 1))
     catch_up(source, archive)
     max(archive.glob("backup-*")).unlink()
-    assert f"supports only {BASE_LEVEL}" in try_recover([older], "--yes", "--from", archive).stderr
+    assert f"supports only {RELEASED_LEVEL}" in try_recover([older], "--yes", "--from", archive).stderr
 
 
 def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):

@@ -9,7 +9,8 @@ from testing.resp import ok
 
 RELEASES = sorted((paths.ROOT / "tests" / "golden").iterdir())
 UNPUBLISHED = paths.ROOT / "tests" / "golden" / "0.10.0"
-FROZEN = [release for release in RELEASES if release != UNPUBLISHED]
+OUTDATED = paths.ROOT / "tests" / "golden" / "0.11.0"
+FROZEN = [release for release in RELEASES if release not in (UNPUBLISHED, OUTDATED)]
 
 
 def name_of(path):

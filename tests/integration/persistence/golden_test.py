@@ -1,6 +1,6 @@
-"""The files of every release from 0.11 on still open, and their logs replay to the same data.
+"""The files of the last release still open, and their logs replay to the same data.
 
-Of version 0.10, only the backup restores. Its data directories and archives are refused, and stay as they are.
+Of older versions, only the backups restore. Their data directories and archives are refused.
 """
 import contextlib
 import shutil
@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 import golden_make
-from golden_files import FROZEN, RELEASES, UNPUBLISHED, assert_data, assert_opens, name_of
+from golden_files import FROZEN, OUTDATED, RELEASES, UNPUBLISHED, assert_data, assert_opens, name_of
 from testing.ctl import ctl, refusal, succeeded
 from testing.resp import error_of, ok
 from testing.server import UNFETCHED, Server
@@ -65,7 +65,7 @@ def test_a_golden_archive_replays(release, start_node):
     assert_data(start_node({"restore-from": release / "saved" / "archive"}), release / "saved")
 
 
-@pytest.mark.parametrize("release", FROZEN, ids=name_of)
+@pytest.mark.parametrize("release", [OUTDATED, *FROZEN], ids=name_of)
 def test_golden_indexes_can_be_altered(release, start_node):
     """FT.ALTER fails unless this build prints a stored definition exactly as its author did."""
     node = start_node({"restore-from": release / "saved" / "backup"})
@@ -109,3 +109,11 @@ def test_an_older_archive_is_neither_restored_nor_continued(copy_of, node, tmp_p
     for words in (("check", archive), ("log", archive)):
         assert STEPS in refusal(ctl(*words)), words
     assert node.command("DBSIZE") == 0
+
+
+def test_data_of_version_0_11_are_sent_through_0_12(tmp_path):
+    advice = "Upgrade every node to 0.12 first"
+    folder = shutil.copytree(OUTDATED / "segments-killed" / "data", tmp_path / "data")
+    assert advice in refusal(ctl("salvage", folder, tmp_path / "salvaged"))
+    assert advice in Server(folder=folder).refused_start()
+    assert advice in Server({"restore-from": OUTDATED / "saved" / "archive"}).refused_start()

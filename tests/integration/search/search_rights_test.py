@@ -6,7 +6,6 @@ import pytest
 from testing.cluster import STEADY
 from testing.resp import encode, error_of, ok
 from testing.server import FAULTS
-from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 
 
 def create(name, prefix):
@@ -35,15 +34,12 @@ def test_dropping_an_index_is_dangerous_and_audited(start_node, tmp_path):
     assert (dropped["user"], dropped["names"]) == ("default", ["i", "DD"])
 
 
-@pytest.mark.parametrize("level, left", [(BASE_LEVEL, []), (LEVEL, [b"i"])])
-def test_a_logged_script_has_the_categories_of_its_feature_level(start_node, level, left):
-    node = start_node({HOLD: level})
+def test_a_logged_script_obeys_the_categories_of_search_commands(node):
     ok(node.command(*create("i", "d:")))
     user_with(node, "~*", "-@dangerous").command("EVAL", "redis.call('INCR', 'n') redis.call('FT.DROPINDEX', 'i')", 0)
-    assert node.command("FT._LIST") == left
+    assert node.command("FT._LIST") == [b"i"]
     node.kill()
-    del node.args[HOLD]
-    assert node.start().command("FT._LIST") == left
+    assert node.start().command("FT._LIST") == [b"i"]
 
 
 def test_dryrun_agrees_with_the_command(node, client):

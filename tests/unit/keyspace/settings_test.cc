@@ -74,19 +74,19 @@ TEST(Settings, ACheckpointKeepsThem) {
   }
 }
 
-// Version 0.11 refuses a checkpoint that names a setting which it lacks.
+// An older build refuses a checkpoint that names a setting which it lacks.
 TEST(Settings, ACheckpointNamesANewerSettingOnlyOnceItIsChanged) {
-  size_t of_version_11 = 0;
+  size_t always_named = 0;
   for (const Setting& setting : kSettings) {
     StoredMeta meta;
-    of_version_11 += EncodeMeta(meta).find(setting.name) != std::string::npos;
+    always_named += EncodeMeta(meta).find(setting.name) != std::string::npos;
     meta.options.*setting.value += meta.options.*setting.value < setting.max ? 1 : -1;
     EXPECT_EQ(RequiredFeatureLevel(meta.options), setting.feature_level) << setting.name;
     StoredMeta decoded;
     ASSERT_TRUE(DecodeMeta(EncodeMeta(meta), &decoded).ok());
     EXPECT_EQ(decoded.options.*setting.value, meta.options.*setting.value) << setting.name;
   }
-  EXPECT_EQ(of_version_11, 22u) << "a new setting needs a feature level";
+  EXPECT_EQ(always_named, 22u) << "a new setting needs a feature level";
 }
 
 TEST(Settings, AnInstalledSnapshotBringsItsOwn) {

@@ -103,9 +103,9 @@ TEST_F(ApplierTest, InvalidCommandsInLogHaveNoEffect) {
 
 TEST_F(ApplierTest, AnEvictionThatWasChosenBeforeItsDatabaseWasProtectedHasNoEffect) {
   raft::LogIndex index = 0;
-  const auto keys_after = [&](uint64_t level, std::string_view databases) {
+  const auto keys_after = [&](std::string_view databases) {
     auto bytes = std::make_shared<std::string>();
-    raft::AppendEnvelope({.feature_level = level, .time = {.now_ms = 1}}, bytes.get());
+    raft::AppendEnvelope({.time = {.now_ms = 1}}, bytes.get());
     *bytes += Command(0, {"_config", "maxmemory-evict-databases", databases});
     *bytes += Command(0, {"_evict", std::to_string(index), Key(static_cast<int>(index))});
     EXPECT_TRUE(
@@ -114,9 +114,8 @@ TEST_F(ApplierTest, AnEvictionThatWasChosenBeforeItsDatabaseWasProtectedHasNoEff
                                     keyspace::LockMode::kShared);
     return keyspace::Db(keyspace_, 0, {.now_ms = 1}).size();
   };
-  EXPECT_EQ(keys_after(raft::kBaseFeatureLevel, "2"), kKeys - 1u) << "0.11 lacks the setting";
-  EXPECT_EQ(keys_after(keyspace::kLevelOfVersion12, "2"), kKeys - 1u);
-  EXPECT_EQ(keys_after(keyspace::kLevelOfVersion12, "3"), kKeys - 2u);
+  EXPECT_EQ(keys_after("2"), size_t{kKeys});
+  EXPECT_EQ(keys_after("3"), kKeys - 1u);
 }
 
 TEST_F(ApplierTest, PositionsCountRecordsSkippedByGuard) {

@@ -164,7 +164,7 @@ int ToNumber(lua_State* L) {
   static const lua_CFunction standard = StandardFunction("_G", "tonumber");
   if (lua_type(L, 1) == LUA_TSTRING) Charge(L, static_cast<int64_t>(lua_objlen(L, 1) / 8));
   // strtoul accepts the prefix 0b only from glibc 2.38 on.
-  if (RunOf(L).portable_numbers && lua_gettop(L) > 1 && lua_type(L, 1) == LUA_TSTRING &&
+  if (lua_gettop(L) > 1 && lua_type(L, 1) == LUA_TSTRING &&
       static_cast<int>(luaL_optinteger(L, 2, 10)) == 2 &&
       UpToNul(StringAt(L, 1)).find_first_of("bB") != std::string_view::npos) {
     lua_pushnil(L);

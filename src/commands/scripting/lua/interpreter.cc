@@ -353,9 +353,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   heap.budget = call.budget;
   heap.Limit(program.heap_bytes_max + HeapBytesOf(call.keys) + HeapBytesOf(call.args),
              program.room);
-  Run run{.host = &host,
-          .random_state = Random(call.seed).Next(),
-          .portable_numbers = call.portable_numbers};
+  Run run{.host = &host, .random_state = Random(call.seed).Next()};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
   const bool finished = RunProtected(L_, [&](lua_State* L) {

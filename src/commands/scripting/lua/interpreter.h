@@ -49,8 +49,6 @@ struct ScriptCall {
   int64_t budget = 0;  // in instructions of the virtual machine
   // Whether the transaction's previous call ran this program. Must be the same on all nodes.
   bool repeats_program = false;
-  // False for old log entries, in which tonumber leaves the prefix 0b to the C library.
-  bool portable_numbers = true;
 };
 
 struct CallResult {

@@ -37,7 +37,6 @@ struct Run {
   std::vector<Function>* registers = nullptr;  // collects a library's functions while it is loading
   uint32_t hooks = 0;                          // number of times that the count hook has run
   size_t held_bytes = 0;                       // total size of all HeldBuffers
-  bool portable_numbers = true;                // see ScriptCall
 };
 
 inline HeapState& HeapOf(lua_State* L) {

@@ -143,6 +143,12 @@ ConfChange Record(ConfChangeType type, NodeId node, uint64_t feature_level) {
   return change;
 }
 
+TEST(ConfChangeTest, ARecordedLevelBelowTheBaseIsNotRaised) {
+  Membership conf = Voters({1, 2});
+  conf.members = Record(ConfChangeType::kUpdate, 1, kBaseFeatureLevel - 1).members;
+  EXPECT_FALSE(CheckNotOutdated(conf.FeatureLevel()).ok());
+}
+
 TEST(ConfChangeTest, FeatureLevelIsMinimumAndNeverFalls) {
   constexpr uint64_t kNext = kBaseFeatureLevel + 1;
   Membership conf = Voters({1, 2});

@@ -154,7 +154,7 @@ TEST(Transport, StalledDataLoopDelaysAppendsButNoHeartbeats) {
   b.transport->Stop();
 }
 
-TEST(Transport, ReadIndexTakesDataLinkOnlyOnRequest) {
+TEST(Transport, ReadIndexTakesDataLink) {
   TestNode a(1), b(2, [](TransportOptions& o) { o.link_timeout_ms = 600'000; });
   net::Loop loop({});
   b.transport->SetDataLoop(&loop);
@@ -163,11 +163,10 @@ TEST(Transport, ReadIndexTakesDataLinkOnlyOnRequest) {
   b.Start();
   Introduce({&a, &b});
 
-  // The data loop stalls until the second request has overtaken the first.
+  // The data loop stalls until the heartbeat has overtaken the request.
   loop.PostFunction([&] {
-    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 1},
-                      /*prefers_data_link=*/true);
-    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 2});
+    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 1});
+    a.transport->Send({.type = MessageType::kHeartbeat, .to = 2, .term = 1, .context = 2});
     EXPECT_TRUE(Eventually([&] { return b.recorder.message_count() > 0; }));
   });
   ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
