@@ -21,7 +21,7 @@
 #include "request/batch.h"
 #include "request/breaker.h"
 #include "request/command_recorder.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 
 namespace kiwi::request {
 

@@ -20,11 +20,11 @@
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/internal_write.h"
+#include "request/memory/write_estimate.h"
 #include "request/once.h"
 #include "request/request_path.h"
 #include "request/thread_state.h"
 #include "request/upload.h"
-#include "request/write_estimate.h"
 
 namespace kiwi::request {
 

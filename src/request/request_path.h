@@ -11,7 +11,7 @@
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
 #include "request/fetcher.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/parked_batches.h"
 #include "request/peer_requests.h"
 #include "request/read_path.h"

@@ -15,7 +15,7 @@
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/read_path.h"
 
 namespace kiwi::pubsub {

@@ -11,7 +11,7 @@
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/read_path.h"
 #include "request/script_runner.h"
 

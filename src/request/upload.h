@@ -13,7 +13,7 @@
 #include "commands/core/command.h"
 #include "request/batch.h"
 #include "request/internal_write.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 
 namespace kiwi::raft {
 class Node;

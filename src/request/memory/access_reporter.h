@@ -7,7 +7,7 @@
 #include "clients/peers/peer_calls.h"
 #include "keyspace/first_reads.h"
 #include "keyspace/keyspace.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/read_path.h"
 
 namespace kiwi::memory {

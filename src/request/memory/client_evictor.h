@@ -7,7 +7,7 @@
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 #include "config/option.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/stats.h"
 
 namespace kiwi::memory {

@@ -12,8 +12,8 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "clients/peers/peer_calls.h"
-#include "request/maxmemory.h"
 #include "request/memory/defragmenter.h"
+#include "request/memory/maxmemory.h"
 #include "request/memory/pressure.h"
 
 namespace kiwi::memory {

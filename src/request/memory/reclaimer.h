@@ -16,7 +16,7 @@
 
 #include "base/metrics/report.h"
 #include "base/scheduler/unique_task.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 #include "request/read_path.h"
 
 namespace kiwi::request {

@@ -3,7 +3,7 @@
 #include <string>
 
 #include "keyspace/types/string_value.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 
 namespace kiwi::request {
 namespace {

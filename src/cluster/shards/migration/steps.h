@@ -14,7 +14,7 @@
 #include "cluster/shards/core/migration.h"
 #include "cluster/shards/node/local_shard.h"
 #include "raft/node/node.h"
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 
 namespace kiwi::shards {
 

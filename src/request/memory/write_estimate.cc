@@ -1,4 +1,4 @@
-#include "request/write_estimate.h"
+#include "request/memory/write_estimate.h"
 
 #include <algorithm>
 #include <optional>

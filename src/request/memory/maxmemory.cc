@@ -1,4 +1,4 @@
-#include "request/maxmemory.h"
+#include "request/memory/maxmemory.h"
 
 #include <algorithm>
 #include <chrono>
@@ -17,9 +17,9 @@
 #include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_kind.h"
+#include "request/memory/write_estimate.h"
 #include "request/once.h"
 #include "request/thread_state.h"
-#include "request/write_estimate.h"
 
 namespace kiwi::request {
 
