@@ -7,9 +7,12 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/memory_account.h"
+#include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/feature_level.h"
 #include "commands/core/once_call.h"
+#include "commands/core/runaways.h"
 #include "commands/scripting/lua/watch.h"
 #include "keyspace/event_rules.h"
 #include "request/command_kind.h"
@@ -223,16 +226,13 @@ std::string DeniedInExecError(const acl::Denied& denied) {
 
 void Authorizer::ConfirmLogin(Batch& batch) {
   if (!gate_->checked_in() || gate_->loading()) return;
-  if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return;
+  if (!batch.pass.freshness.proven() && !node_->ReadAllowed()) return;
   users_->NoteCaughtUp();
   if (batch.session().login.Refresh()) batch.session().login.Confirm();
 }
 
 Step Authorizer::LogInByCertificate(Batch& batch) {
-  if (MayAwaitLeader(batch)) {
-    batch.pass.login_wait = LoginWait::kWaiting;
-    return Step::kAwaitRead;
-  }
+  if (MayAwaitLeader(batch)) return Step::kAwaitUsers;
   ConfirmLogin(batch);  // Called for its side effect, AclUsers::NoteCaughtUp.
   SessionState& session = batch.session();
   for (const std::string& name : session.record->endpoint.certificate_users) {
@@ -258,14 +258,12 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   // A sole voter starts most of its components only after its replay.
   if (needs_proof && gate_->loading() && !command.Is(Special::kShutdown) &&
       node_->membership().voters.size() == 1)
-    return recorder_->Reject(batch, request, gate_->Error());
+    return batch.Reject(gate_->Error());
   if (sensitive && !CaughtUp()) {
-    if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
-    if (!batch.pass.reads_refused)
-      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+    if (!gate_->open()) return batch.Reject(gate_->Error());
+    if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
     batch.outcome.end = BatchEnd::kProvedNothing;
-    return recorder_->RejectVerbatim(
-        batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
+    return batch.RejectVerbatim(node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
   // A message is logged under a raft::Guard, unless this node is alone and so has the current
@@ -282,18 +280,13 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   return std::nullopt;
 }
 
-std::optional<Step> Authorizer::TryToCatchUp(Batch& batch) const {
-  if (!MayAwaitLeader(batch)) return std::nullopt;
-  if (batch.has_pending_writes()) return Step::kEndPass;
-  batch.pass.login_wait = LoginWait::kWaiting;
-  return Step::kAwaitRead;
+std::optional<Step> Authorizer::TryToCatchUp(const Batch& batch) const {
+  return MayAwaitLeader(batch) ? std::optional(Step::kAwaitUsers) : std::nullopt;
 }
 
 bool Authorizer::MayAwaitLeader(const Batch& batch) const {
-  const Pass& pass = batch.pass;
-  return pass.read_grant < ReadGrant::kQuorum && pass.login_wait == LoginWait::kNone &&
-         !pass.reads_refused && gate_->open() && node_->leader() != raft::kNoNode &&
-         !node_->ReadAllowed();
+  return batch.pass.freshness.may_await_users() && gate_->open() &&
+         node_->leader() != raft::kNoNode && !node_->ReadAllowed();
 }
 
 bool Authorizer::Permits(const SessionState& session, const Command& command, Args args,
@@ -388,6 +381,12 @@ bool MayAddData(const SessionState& session, const Request& request) {
          request.command->Is(commands::Special::kOnce);
 }
 
+bool MayRunAway(const Request& request) {
+  const Command& command = *request.command;
+  return request.is_exec() || command.Is(commands::kScript) || command.Is(Special::kOnce) ||
+         (command.Is(commands::kWrite) && !commands::IsAlwaysAffordable(command));
+}
+
 // Returns the error for an unknown command or a wrong number of arguments, or else an empty string.
 // The error does not reveal to an unauthenticated client which commands exist.
 std::string CheckForm(const SessionState& session, const Command* command, Args args) {
@@ -432,41 +431,38 @@ void Admission::AdmitPass(Batch& batch) {
 std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   const Args args = batch.ArgsOf(request);
-  const auto reject = [&](std::string_view error) {
-    return recorder_->Reject(batch, request, error);
-  };
 
   // Check the request and its connection.
   if (request.fault != InputFault::kNone) {
-    if (request.fault == InputFault::kNoRoom) return reject(args[0]);
+    if (request.fault == InputFault::kNoRoom) return batch.Reject(args[0]);
     session.CloseAfterReply();
-    return reject("ERR " + std::string(args[0]));
+    return batch.Reject("ERR " + std::string(args[0]));
   }
   if (const std::string error = CheckForm(session, request.command, args); !error.empty())
-    return reject(error);
+    return batch.Reject(error);
   const Command& command = *request.command;
   if (const std::optional<Step> step = AdmitSession(batch, request)) return step;
 
   // Check that this node is serving, and is the right node for the request.
   if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
     if (gate_->needs_operator()) session.CloseAfterReply();
-    return reject(gate_->Error());
+    return batch.Reject(gate_->Error());
   }
   if (command.Is(Special::kPing) && !session.in_transaction()) {
     // Even stale reads fail on a node that has never caught up, because its users may be outdated.
     if (const std::string error = gate_->PingError();
         !error.empty() && !(HasCaughtUpOnce(*node_) && MayReadStale(session)))
-      return reject(error);
+      return batch.Reject(error);
   }
   if (const uint64_t wanted = commands::FeatureLevelOf(command, args);
       wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {
     // The level is replicated state, so only a node that has caught up may refuse the command.
-    if (!gate_->open()) return reject(gate_->Error());
+    if (!gate_->open()) return batch.Reject(gate_->Error());
     if (const std::optional<Step> step = AdmitRead(batch, request)) return step;
     if (const uint64_t level = node_->feature_level(); wanted > level)
-      return reject(commands::FeatureLevelError(command.full_name, wanted, level));
+      return batch.Reject(commands::FeatureLevelError(command.full_name, wanted, level));
   }
-  if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
+  if (lacks_shard_options() && UsesKeyspace(session, request)) return batch.Reject(kNotAShardError);
   if (redirect_ != nullptr) {
     if (const std::optional<Step> step = Place(batch, request)) return step;
   }
@@ -478,7 +474,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   // Check that the node can do the work now.
   if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
     // Do not reject yet if the pass has pending writes: applying them may free memory.
-    return batch.has_pending_writes() ? Step::kEndPass : reject(kOutOfMemoryError);
+    return batch.has_pending_writes() ? Step::kEndPass : batch.Reject(kOutOfMemoryError);
   }
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
@@ -487,7 +483,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   // because `refused` was set before its wait and may be hours old.
   if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
     breaker_->CountRefused(batch.priority());
-    return reject(Breaker::RefusalText(batch.priority()));
+    return batch.Reject(Breaker::RefusalText(batch.priority()));
   }
   return std::nullopt;
 }
@@ -500,13 +496,12 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
   if (command.Is(commands::Special::kSlotMap) && MayLackSlotMap()) placement.wait = Wait::kCatchUp;
   if (placement.wait == Wait::kLeader ||
-      (placement.wait == Wait::kCatchUp && batch.pass.read_grant < ReadGrant::kQuorum)) {
-    if (!batch.pass.reads_refused)
-      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+      (placement.wait == Wait::kCatchUp && !batch.pass.freshness.proven())) {
+    if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
     batch.outcome.end = BatchEnd::kProvedNothing;
   }
-  if (!placement.error.empty()) return recorder_->RejectVerbatim(batch, request, placement.error);
-  if (placement.wait == Wait::kHandover) return AwaitSlots(batch, request);
+  if (!placement.error.empty()) return batch.RejectVerbatim(placement.error);
+  if (placement.wait == Wait::kHandover) return AwaitSlots(batch);
   request.on_replica = placement.on_replica;
   return std::nullopt;
 }
@@ -521,19 +516,16 @@ bool Admission::Serves(const Batch& batch) const {
          (!cluster_enabled() || redirect_->Serves(batch.session(), IsDataWrite(command)));
 }
 
-Step Admission::AwaitSlots(Batch& batch, Request& request) {
+Step Admission::AwaitSlots(Batch& batch) {
   Pass& pass = batch.pass;
   // A client that was already blocked does not wait for the slot. It goes back to waiting for its
   // keys, so that its command's own timeout applies.
   if (batch.next_has_blocked()) return Step::kEndPass;
-  if (pass.gave_up_on_slots())
-    return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
-  // End the current pass before waiting for the slot. This sends the earlier replies. It also keeps
-  // the circuit breaker from counting the wait as a timeout, because the breaker ignores passes
-  // that begin with `met_handover` set.
-  const bool judged = !std::exchange(pass.met_handover, true);
-  if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
-  return ParkForSlots(batch);
+  if (pass.gave_up_on_slots()) return batch.RejectVerbatim(commands::kSlotMovingError);
+  // The circuit breaker must not count the wait as a timeout, and ignores passes that begin after a
+  // handover was met.
+  if (!std::exchange(pass.handover.met, true)) return Step::kEndPass;
+  return batch.AwaitAfterReplies([this, &batch] { return BeginSlotWait(batch); });
 }
 
 std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
@@ -555,15 +547,14 @@ std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
           ? std::ranges::any_of(batch.session().multi.queue.commands(), queued_is_delayed)
           : delayed(*request.command, batch.ArgsOf(request), request.db);
   if (!waits) return std::nullopt;
-  return batch.Park(runtime::Future<Status>(), node_->runtime().After(WriteThrottle::kPause));
+  return batch.RetryAfter(WriteThrottle::kPause);
 }
 
-Step Admission::ParkForSlots(Batch& batch) const {
+Event Admission::BeginSlotWait(Batch& batch) const {
   // A handover normally takes milliseconds. The limit covers an election in either shard.
   constexpr runtime::Duration kWaitMax = 5s;
-  batch.pass.awaited_slots_version = batch.pass.slots_version;
-  return batch.Park(keyspace_.slots().ChangedSince(batch.pass.slots_version),
-                    node_->runtime().After(kWaitMax));
+  batch.pass.handover.awaited_version = batch.pass.slots_version;
+  return {slots_.ChangedSince(batch.pass.slots_version), node_->runtime().After(kWaitMax)};
 }
 
 Placement Admission::RecheckSlots(const Batch& batch, const Request& request) const {
@@ -580,21 +571,18 @@ Placement Admission::RecheckSlots(const Batch& batch, const Request& request) co
 std::optional<Step> Admission::AdmitSession(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   const Command& command = *request.command;
-  const auto reject = [&](std::string_view error) {
-    return recorder_->Reject(batch, request, error);
-  };
   const bool unrestricted = session.login.unrestricted();
   if (!unrestricted) {
     if (session.login.provisional()) authorizer_->ConfirmLogin(batch);
     if (const std::string error = Authorizer::CheckLogin(session, command); !error.empty()) {
       if (const std::optional<Step> step = ConfirmDenial(batch, request)) return step;
-      return reject(error);
+      return batch.Reject(error);
     }
   }
   if (lua::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) && !batch.next_has_blocked())
-    return reject(lua::ScriptWatch::BusyError());
+    return batch.Reject(lua::ScriptWatch::BusyError());
   if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
-    return reject(
+    return batch.Reject(
         "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
         " command not allowed. If the enable-debug-command option is set to \"local\", you can "
         "run it from a local connection, otherwise you need to set this option in the "
@@ -602,10 +590,10 @@ std::optional<Step> Admission::AdmitSession(Batch& batch, Request& request) {
   }
   if (session.listens()) {
     if (const std::string error = CheckListener(session, command); !error.empty())
-      return reject(error);
+      return batch.Reject(error);
   }
   if (session.in_transaction() && command.Is(commands::kNoMulti))
-    return reject("ERR Command '" + command.full_name + "' not allowed inside a transaction");
+    return batch.Reject("ERR Command '" + command.full_name + "' not allowed inside a transaction");
   if (unrestricted) return std::nullopt;
 
   const Args args = batch.ArgsOf(request);
@@ -614,7 +602,7 @@ std::optional<Step> Admission::AdmitSession(Batch& batch, Request& request) {
   if (const std::optional<Step> step = ConfirmDenial(batch, request)) return step;
   const std::string error =
       authorizer_->CheckPermissions(session, command, args, db, session.in_transaction());
-  if (!error.empty()) return reject(error);
+  if (!error.empty()) return batch.Reject(error);
   // The request is an EXEC, and only some of its commands are denied.
   authorizer_->RecheckQueued(session, session.multi.queue, session.db());
   return std::nullopt;
@@ -625,14 +613,27 @@ std::optional<Step> Admission::ConfirmDenial(Batch& batch, Request& request) {
   const Command& command = *request.command;
   // In both cases this node has applied a revocation.
   if (session.closing() || batch.next_has_blocked()) return std::nullopt;
-  if (batch.pass.read_grant >= ReadGrant::kQuorum || node_->ReadAllowed())
+  if (batch.pass.freshness.proven() || node_->ReadAllowed())
     return session.login.is_current() ? std::nullopt : std::optional(Step::kEndPass);
   if (!session.authenticated() ||
       !(IsOnKeyspace(command) || command.Is(commands::kScript | commands::kPubsub)))
     return authorizer_->TryToCatchUp(batch);
-  if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
+  if (!gate_->open()) return batch.Reject(gate_->Error());
   if (command.Is(commands::kReadOnly) && MayReadStale(session)) return std::nullopt;
-  return batch.has_pending_writes() ? Step::kEndPass : AwaitLeader(batch, request);
+  return AwaitLeader(batch);
+}
+
+std::optional<Step> Admission::AdmitToPass(Batch& batch, const Request& request) const {
+  const Command& command = *request.command;
+  if (batch.pass.applied.runaway_passes >= commands::kRunawaysMax && MayRunAway(request))
+    return batch.Reject(commands::kAfterRunaways);
+  if (!batch.has_pending_writes()) return std::nullopt;
+  // All records of a pass must belong to one ACL user.
+  if (command.Is(commands::kNoAuth)) return Step::kEndPass;
+  // PING or MULTI need not wait for earlier writes, unless a monitor would see them out of order.
+  const bool overtakes =
+      !command.Is(commands::kWrite | commands::kReadOnly) && !command.Is(Special::kPublish);
+  return overtakes && recorder_->monitored() ? std::optional(Step::kEndPass) : std::nullopt;
 }
 
 std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
@@ -645,20 +646,29 @@ std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
     if (batch.session().login.is_current()) return std::nullopt;
     return Step::kEndPass;
   }
-  return AwaitLeader(batch, request);
+  return AwaitLeader(batch);
 }
 
 std::optional<Step> Admission::AdmitSubscription(Batch& batch, Request& request) {
   if (batch.has_pending_writes()) return Step::kEndPass;
   // A client may leave even if this node cannot catch up.
-  if (request.command->spec->channels.first == 0 && (batch.pass.reads_refused || !gate_->open()))
+  if (request.command->spec->channels.first == 0 &&
+      (batch.pass.freshness.refused() || !gate_->open()))
     return std::nullopt;
-  if (batch.pass.read_grant >= ReadGrant::kQuorum || node_->ReadAllowed()) return std::nullopt;
-  return AwaitLeader(batch, request);
+  if (batch.pass.freshness.proven() || node_->ReadAllowed()) return std::nullopt;
+  return AwaitLeader(batch);
 }
 
-Step Admission::AwaitLeader(Batch& batch, Request& request) {
-  if (!batch.pass.reads_refused) return Step::kAwaitRead;
+std::optional<Step> Admission::AdmitSubscribe(Batch& batch, Request& request) {
+  if (const std::optional<Step> step = AdmitSubscription(batch, request)) return step;
+  const bool adds = request.command->spec->channels.first != 0;
+  if (!adds || batch.session().ReserveFor(*request.command, batch.ArgsOf(request)))
+    return std::nullopt;
+  return batch.Reject(memory::kNoRoomError);
+}
+
+Step Admission::AwaitLeader(Batch& batch) {
+  if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
 
   // No leader has confirmed this node's state in time.
   batch.outcome.end = BatchEnd::kProvedNothing;
@@ -667,7 +677,7 @@ Step Admission::AwaitLeader(Batch& batch, Request& request) {
     error = kStaleError;
     recorder_->counters().Add(Counter::kStaleReadsRefused);
   }
-  return recorder_->RejectVerbatim(batch, request, error);
+  return batch.RejectVerbatim(error);
 }
 
 // Returns true if this node's data are fresh enough for the batch's reads. All requests of a batch
@@ -675,9 +685,9 @@ Step Admission::AwaitLeader(Batch& batch, Request& request) {
 // ReadGrant::kWeak is not reused, because CLIENT CONSISTENCY may change the connection's demands
 // within the batch.
 bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
-  if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
+  if (batch.pass.freshness.proven()) return true;
   if (node_->ReadAllowed()) {
-    batch.pass.read_grant = ReadGrant::kLease;
+    batch.pass.freshness.Grant(ReadGrant::kLease);
     return true;
   }
   // This read proposed deleting expired keys, and the proposal was lost. Retrying it needs a
@@ -688,7 +698,7 @@ bool Admission::IsFreshEnough(Batch& batch, const Request& request) const {
       (request.command->spec->detached && request.command->Is(commands::kWrite)))
     return LeaseCovers(batch, request);
   const bool allowed = MayReadStale(batch.session());
-  if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
+  if (allowed) batch.pass.freshness.Grant(ReadGrant::kWeak);
   return allowed;
 }
 
@@ -720,7 +730,7 @@ bool Admission::LeaseCovers(Batch& batch, const Request& request) const {
     recorder_->counters().Add(covered ? Counter::kFollowerReadsLocal
                                       : Counter::kFollowerReadsFallback);
   }
-  if (covered) batch.pass.read_grant = ReadGrant::kUnmarked;
+  if (covered) batch.pass.freshness.Grant(ReadGrant::kUnmarked);
   return covered;
 }
 
@@ -731,10 +741,10 @@ bool Admission::MayReadStale(const SessionState& session) const {
           node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
 }
 
-std::optional<Step> Admission::AdmitMessage(Batch& batch, Request& request) {
+std::optional<Step> Admission::AdmitMessage(Batch& batch) {
   if (!node_->short_of_space()) return std::nullopt;
   batch.outcome.end = BatchEnd::kProvedNothing;
-  return recorder_->Reject(batch, request, kShortOfSpaceError);
+  return batch.Reject(kShortOfSpaceError);
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
@@ -743,7 +753,7 @@ std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
   if (error.empty()) return std::nullopt;
   if (node_->storage_failed() || node_->short_of_space())
     batch.outcome.end = BatchEnd::kProvedNothing;
-  return recorder_->Reject(batch, request, error);
+  return batch.Reject(error);
 }
 
 std::string_view Admission::WriteError(const SessionState& session, const Request& request,
@@ -765,7 +775,7 @@ std::string_view Admission::WriteError(uint64_t import_id, bool adds_data) const
 std::optional<Step> Admission::AdmitSize(Batch& batch, Request& request, size_t used_bytes) {
   if (used_bytes + QueuedCommands::BytesOf(batch.ArgsOf(request)) <= raft::kRecordBytesMax)
     return std::nullopt;
-  return recorder_->Reject(batch, request, kTooLargeError);
+  return batch.Reject(kTooLargeError);
 }
 
 }  // namespace kiwi::request

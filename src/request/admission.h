@@ -207,7 +207,7 @@ class Authorizer {
   // Returns true if this node has applied every acknowledged change to the ACL users.
   bool UsersAreCurrent() const { return CaughtUp() && node_->ReadAllowed(); }
   // Logs a new connection in as the first enabled ACL user named in its TLS certificate. If there
-  // is no such user, the connection keeps the default user. Returns kAwaitRead if the batch must
+  // is no such user, the connection keeps the default user. Returns kAwaitUsers if the batch must
   // first wait for this node's ACL users to be up to date, or else kDone.
   Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that is possible without waiting.
@@ -219,7 +219,7 @@ class Authorizer {
 
   // Makes the batch wait briefly for the changes that the leader has acknowledged. It continues
   // even if that fails. Returns nullopt if there is nothing to wait for.
-  std::optional<Step> TryToCatchUp(Batch& batch) const;
+  std::optional<Step> TryToCatchUp(const Batch& batch) const;
 
   // Returns true if CheckPermissions would pass, and for EXEC also RecheckQueued. Records nothing.
   bool Permits(const SessionState& session, const commands::Command& command, commands::Args args,
@@ -264,8 +264,8 @@ class WriteThrottle {
   virtual bool Delays(int db, std::string_view key) = 0;
 };
 
-// Each Admit method returns nullopt if the request may continue. Otherwise the request has been
-// rejected or must run again later, and the method returns the pass's next step.
+// Each Admit method returns nullopt if the request may continue. Otherwise it returns what the
+// request needs (Step). A new rule for all commands belongs into Admit.
 //
 // The class is thread-safe, but a batch may be passed in only by the thread that owns it.
 class Admission {
@@ -292,6 +292,18 @@ class Admission {
   void AdmitPass(Batch& batch);
   // Checks the request's command name and argument count, its ACL user, and the state of this node.
   std::optional<Step> Admit(Batch& batch, Request& request);
+  // Checks that the request may join the requests that its pass has already run.
+  std::optional<Step> AdmitToPass(Batch& batch, const Request& request) const;
+  // Calls AdmitRead or AdmitSubscription, if the command needs one of them. Scripts and
+  // transactions call them later, once they know that they do not write.
+  std::optional<Step> AwaitFreshData(Batch& batch, Request& request) {
+    using enum commands::Special;
+    const commands::Command& command = *request.command;
+    if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
+        command.Is(kMigrate) || command.spec->detached)
+      return AdmitRead(batch, request);
+    return command.Is(kSubscribe) ? AdmitSubscribe(batch, request) : std::nullopt;
+  }
   // Checks that this node's data are as fresh as the connection demands.
   std::optional<Step> AdmitRead(Batch& batch, Request& request);
   // Makes a change of subscriptions wait until this node has delivered all acknowledged messages. A
@@ -302,14 +314,16 @@ class Admission {
     return batch.has_pending_writes() || !node_->alone();
   }
   // Checks that the log has room for a message. The other limits on writes do not apply to it.
-  std::optional<Step> AdmitMessage(Batch& batch, Request& request);
+  std::optional<Step> AdmitMessage(Batch& batch);
   // Checks that this node accepts writes. Admit also calls this, except for scripts, because Admit
   // cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
-  // Lets the first write of a pass wait for a moment, if the throttle delays one of its keys.
+  // Lets the first write of a pass wait for a moment, if the throttle delays one of its keys. A
+  // blocking command is exempt.
   std::optional<Step> Throttle(Batch& batch, const Request& request) const {
     WriteThrottle* const throttle = throttle_.load(std::memory_order_acquire);
-    if (throttle == nullptr || batch.has_pending_writes() || !throttle->engaged())
+    if (throttle == nullptr || batch.has_pending_writes() || !throttle->engaged() ||
+        request.command->Is(commands::kBlocking))
       return std::nullopt;
     return Throttle(batch, request, *throttle);
   }
@@ -330,9 +344,9 @@ class Admission {
   // Checks a request against the current slot states. Used after a failed raft::Guard has made the
   // applier skip the records of the request's pass.
   Placement RecheckSlots(const Batch& batch, const Request& request) const;
-  // Lets the batch wait until the slot states have changed. If the wait ends for another reason,
+  // Returns the event of a change of the slot states. If the wait ends for another reason,
   // Pass::gave_up_on_slots() is true afterwards.
-  Step ParkForSlots(Batch& batch) const;
+  Event BeginSlotWait(Batch& batch) const;
 
   uint64_t slots_version() const { return slots_.version(); }
   // Returns true if this node holds a shard's data but is not configured to run as part of one.
@@ -347,14 +361,15 @@ class Admission {
 
  private:
   std::optional<Step> AdmitSession(Batch& batch, Request& request);
+  std::optional<Step> AdmitSubscribe(Batch& batch, Request& request);
   // Returns nullopt once the ACL users are current enough to deny the request.
   std::optional<Step> ConfirmDenial(Batch& batch, Request& request);
   std::optional<Step> Throttle(Batch& batch, const Request& request, WriteThrottle& throttle) const;
   std::optional<Step> Place(Batch& batch, Request& request);
   bool MayLackSlotMap() const;
-  Step AwaitSlots(Batch& batch, Request& request);
+  Step AwaitSlots(Batch& batch);
   bool IsFreshEnough(Batch& batch, const Request& request) const;
-  Step AwaitLeader(Batch& batch, Request& request);
+  Step AwaitLeader(Batch& batch);
   bool LeaseCovers(Batch& batch, const Request& request) const;
   // Returns true if the connection accepts this node's data without a proof that they are current.
   bool MayReadStale(const SessionState& session) const;

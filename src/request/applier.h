@@ -4,8 +4,9 @@
 //
 // An entry is applied in one of two ways, which must have the same effect. Records of other nodes,
 // and all records after a restart, are decoded and replayed, and their replies are discarded. A
-// proposal of this node still holds its parsed arguments, so the applier runs those instead, along
-// with the reads attached to them, and writes the replies into the batch.
+// proposal of this node's client still holds its parsed arguments, so the applier hands it to its
+// Observer (batch_applier.h), which runs those instead. Both ways end in RunWrite and
+// RunTransactionRecord.
 //
 // A net loop must not wait for a stripe or a checkpoint. If it would have to, Apply returns kBusy
 // in the middle of the entry, and a thread that may block resumes from the saved Progress.
@@ -22,6 +23,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
 #include "keyspace/checkpoint.h"
@@ -42,11 +44,13 @@ class SnapshotKeeper;
 
 namespace kiwi::request {
 
-class Batch;
-class BatchRunner;
 class InternalWrite;
-struct Request;
-struct RequestPath;
+
+// Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the
+// ACL user or the slot states have changed. A `slots_version` of 0 accepts any slot states.
+inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
+  return user_digest + slots_version;
+}
 
 // Returns true if the records protected by `guard` should be applied. That requires that the
 // guard's ACL user is unchanged, and that the slot states are unchanged too, unless the guard
@@ -58,20 +62,60 @@ uint64_t CountRecords(std::string_view records);
 
 class Applier final : public raft::StateMachine {
  public:
+  // The applier's view of this node's clients. Except for the methods on memory, only the applying
+  // thread calls it. Offline tools have none.
+  class Observer {
+   public:
+    virtual ~Observer() = default;
+    // Applies and answers a client's proposal. Returns false if the thread would have to block and
+    // must not. It is then called again.
+    virtual bool ApplyBatch(raft::Proposal& batch) = 0;
+    // Says whether the following records are this node's own.
+    virtual void SetOwnRecords(bool own) = 0;
+    // Returns true if the PUBLISH has too many receivers for a net loop.
+    virtual bool FansOut(const commands::Command& command, commands::Args args) const = 0;
+    // Reports a blocking pop of any node's client, whose stripes are still locked. `batch` is null
+    // for a replayed one.
+    virtual void OnPop(const commands::Command& command, commands::Args args,
+                       const keyspace::Db& db, const raft::Waiter& waiter, raft::Proposal* batch,
+                       std::string_view reply) = 0;
+    // Reports the duration of a replayed write that is not fast, for SLOWLOG.
+    virtual void OnReplayed(commands::Args args, int64_t elapsed_ns) = 0;
+    // Serves the blocked clients that changes have woken. The reply to `cause`, which may be null,
+    // waits for them.
+    virtual void ServeBlocked(raft::Proposal* cause) = 0;
+    // See the methods of raft::StateMachine with these names.
+    virtual bool ReserveMemory(uint64_t bytes) = 0;
+    virtual void ReleaseMemory(uint64_t bytes) = 0;
+    virtual bool FreesMemory() const = 0;
+    // Returns the flag that is set once the server stops.
+    virtual const std::atomic<bool>* stopping() const = 0;
+  };
+
+  // One write, and who waits for its reply.
+  struct Write {
+    const commands::Command& command;
+    commands::Args args;
+    uint64_t db = 0;
+    const keyspace::HashedKey* key = nullptr;  // Null, or the key in args[1].
+    uint64_t client_id = 0;
+    const raft::Waiter* waiter = nullptr;  // Set for a blocking pop.
+    raft::Proposal* batch = nullptr;       // The proposal of a blocking pop from this node.
+  };
+
   // The pointers must outlive the applier. `clock` is the replicated time of the last entry that
   // the keyspace contains.
   Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
-  ~Applier() override;
 
   // Callback that receives the name and the bytes of each skipped poison record, that is, a record
   // that has crashed or hung a node (raft/node/poison_tracker.h). The callback may block.
   using OnPoisonSkip =
       std::function<void(raft::RecordPosition, std::string_view name, std::string_view bytes)>;
-  // Lets the applier answer clients. Call this before the node starts. `path` must outlive every
-  // call to the applier. It cannot be a constructor argument, because it needs the Raft node, which
-  // is created after the applier.
-  void Connect(RequestPath* path, OnPoisonSkip on_poison_skip);
+  // Lets the applier answer clients. Call this before the node starts. `observer` must outlive
+  // every call to the applier. It cannot be a constructor argument, because it needs the Raft node,
+  // which is created after the applier.
+  void Connect(Observer* observer, OnPoisonSkip on_poison_skip);
   // `forwarded` holds the proposals that this node has forwarded to the leader for its clients.
   // Call this before the node starts.
   void SetForwarded(raft::NodeId self, raft::ForwardedProposals* forwarded) {
@@ -105,34 +149,47 @@ class Applier final : public raft::StateMachine {
   Status InstallSnapshot(raft::SnapshotStage& stage) override;
   Status CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const override;
   bool FindSlots(raft::ArgSpan args, std::vector<uint16_t>* slots) const override;
-  bool ReserveMemory(uint64_t bytes) override;
-  void ReleaseMemory(uint64_t bytes) override;
-  bool FreesMemory() const override;
+  bool ReserveMemory(uint64_t bytes) override { return observer_->ReserveMemory(bytes); }
+  void ReleaseMemory(uint64_t bytes) override { observer_->ReleaseMemory(bytes); }
+  bool FreesMemory() const override { return observer_->FreesMemory(); }
+
+  // --- for Observer::ApplyBatch ---
+  // The Run methods return false, without any effect, if the thread would have to block and must
+  // not.
+  const keyspace::AccessContext& access() const { return progress_.access; }
+  MayBlock may_block() const { return may_block_; }
+  // Returns acl::UserDigest. Every batch is guarded by one, so the last result is cached.
+  uint64_t DigestOfUser(std::string_view user);
+  // Returns true if the records after `guard` take effect. Otherwise call SkipRecords for them.
+  bool Holds(const raft::Guard& guard);
+  void SkipRecords(std::string_view records) { progress_.ordinal += CountRecords(records); }
+  // Runs one write under the exclusive locks of its keys. `deferred` receives the large parts of
+  // the reply. If it is null, the whole reply is written at once.
+  bool RunWrite(const Write& write, resp::ReplyWriter& reply, commands::DeferredReply* deferred);
+  // Runs a write whose reply no client on this node awaits.
+  bool RunUnanswered(const Write& write);
+  // Calls `run` for a transaction that writes, under the exclusive locks of `stripes`. It gets the
+  // random seed, and the error if a ban refuses the transaction. `record` returns the encoded
+  // transaction, and is called only if there are bans.
+  bool RunTransactionRecord(keyspace::StripeSet stripes, FunctionRef<std::string()> record,
+                            FunctionRef<void(uint64_t seed, std::string_view refusal)> run);
+  // Notifies keyspace listeners, and serves any blocked clients woken by the record. Call this
+  // after each command, transaction or script. `cause` is the batch that proposed it, or null.
+  void EndRecord(raft::Proposal* cause);
 
   // For tests: makes this node diverge, by writing an extra key while it applies one of the next
   // entries. Any thread may call this.
   void PlantDivergence() { planting_ = true; }
 
  private:
-  // The entry that is being applied, and the position within it.
-  struct ApplyPosition {
+  // The progress within the current entry, so that Apply can resume after it had to stop.
+  struct Progress {
+    raft::LogIndex index = 0;  // 0 between entries.
     keyspace::AccessContext access;
     uint64_t seed = 0;
     // The zero-based number of the next command or transaction within the entry, used to derive its
     // random seed. Skipped records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
-  };
-
-  // A blocking pop. `batch` is null unless its client is this node's.
-  struct Pop {
-    raft::Waiter waiter;
-    Batch* batch = nullptr;
-  };
-
-  // The progress within the current entry, so that Apply can resume after it had to stop.
-  struct Progress {
-    raft::LogIndex index = 0;  // 0 between entries.
-    ApplyPosition position;
     size_t proposals = 0;  // Local proposals that are completely applied.
     size_t replayed = 0;   // Bytes already consumed from the records being replayed.
     // This node's forwarded proposal at `replayed`, if it is partly applied.
@@ -155,33 +212,18 @@ class Applier final : public raft::StateMachine {
   void ReturnFreedMemory();
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
   // Applies a proposal of this node. Returns false if the thread would have to block and must not.
-  bool ApplyOwn(ApplyPosition& position, raft::Proposal* proposal);
-  bool ApplyInternal(ApplyPosition& position, InternalWrite& write);
-  // Runs one write under the exclusive locks of its keys. Returns false, without any effect, if the
-  // thread would have to block and must not. `deferred` receives the large parts of the reply. If
-  // it is null, the whole reply is written at once.
-  bool RunWrite(ApplyPosition& position, const commands::Command& command, commands::Args args,
-                uint64_t db, resp::ReplyWriter& reply, commands::DeferredReply* deferred,
-                uint64_t client_id = 0, const Pop* pop = nullptr);
-  bool ApplyBatch(ApplyPosition& position, Batch& batch);
-  // Notifies keyspace listeners, and serves any blocked clients woken by the record. Call this
-  // after each command, transaction or script. `cause` is the batch that proposed the record, or
-  // null.
-  void EndRecord(Batch* cause);
+  bool ApplyOwn(raft::Proposal* proposal);
+  bool ApplyInternal(InternalWrite& write);
   void KeepWithinTier();
   const keyspace::Records& records() const { return keyspace_->records(); }
-  // Returns acl::UserDigest. Every batch is guarded by one, so the last result is cached.
-  uint64_t DigestOfUser(std::string_view user);
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
-  Status Replay(ApplyPosition& position, std::string_view records);
+  Status Replay(std::string_view records);
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
-  Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
-  Status SkipPoisonRecord(ApplyPosition& position, std::string_view bytes);
+  Status ReplayRecord(std::string_view bytes);
+  Status SkipPoisonRecord(std::string_view bytes);
   // Returns the proposal that this node forwarded as `origin`, or null to replay its records.
   raft::Proposal* TakeForwarded(const raft::Origin& origin);
   void RefreshBans() KIWI_EXCLUDES(bans_mu_);
-  // Returns the error reply if the transaction is banned (bans.h), or else an empty string.
-  std::string RefuseBanned(const Request& exec) const;
   // Returns true if Apply must hand over to a thread that may block: the running checkpoint has
   // fallen behind, so the next change of a key may have to write checkpoint data first, or the
   // search indexes, the spiller or defragmentation have, so the next record may have to wait.
@@ -199,25 +241,10 @@ class Applier final : public raft::StateMachine {
   // Waits while the cold store cannot be written and the resident data are far above their limit.
   // Without clients, returns the store's error instead.
   Status AwaitTier();
-  // These prepare the next few requests or records, and return where to call them again. They
-  // return nullopt if the thread would have to block and must not.
-  std::optional<size_t> PrefetchRequests(const Batch& batch, size_t first);
-  std::optional<size_t> PrefetchRecords(std::string_view records);
-  std::optional<size_t> FetchRequests(const Batch& batch, size_t first);
-  std::optional<size_t> FetchRecords(std::string_view records);
-  bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
-  bool ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
-                  resp::ReplyWriter& reply);
-  bool ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
-                 resp::ReplyWriter& reply);
-  bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
-                 resp::ReplyWriter& reply);
-  // Proposes the commands of any blocked clients woken by the last record. `cause` is the batch
-  // that proposed the record, or null. The reply to `cause` is delayed until the woken commands
-  // have finished.
-  void ServeBlocked(Batch* cause);
-  bool RemoveKeys(ApplyPosition& position, Batch& batch);
-  Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
+  // Prepares the keys of the first few records, and returns the size of the others. Returns nullopt
+  // if the thread would have to block and must not.
+  std::optional<size_t> LookAhead(std::string_view records);
+  Status ReplayTransaction(const raft::TransactionRecord& record, std::string_view bytes);
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Tier* const tier_ = keyspace::Tier::Get();  // Null while tiering is off.
@@ -225,8 +252,7 @@ class Applier final : public raft::StateMachine {
   keyspace::Checkpointer* const checkpointer_;
   datadir::SnapshotKeeper* const snapshots_;
   // These fields are unset if the applier has no clients, as in an offline replay.
-  RequestPath* path_ = nullptr;
-  std::unique_ptr<BatchRunner> runner_;
+  Observer* observer_ = nullptr;
   OnPoisonSkip on_poison_skip_;
 
   raft::NodeId node_id_ = raft::kNoNode;
@@ -249,7 +275,7 @@ class Applier final : public raft::StateMachine {
   commands::Bans bans_;
   UserDigest last_digest_;
   raft::RecordReader reader_;
-  raft::RecordReader ahead_;  // For PrefetchRecords.
+  raft::RecordReader ahead_;  // For LookAhead.
   std::string discarded_replies_;
   commands::DeferredReply unread_ = commands::DeferredReply::Unread();
 };

@@ -7,6 +7,7 @@
 
 #include "base/thresholds.h"
 #include "raft/node/entry_codec.h"
+#include "request/applier.h"
 #include "request/command_kind.h"
 
 namespace kiwi::request {
@@ -63,27 +64,38 @@ SharedBytes Requests::ShareInput() const {
   return {std::make_shared<const net::InputBlock>(block_.Share()), block_.allocation()};
 }
 
+void Freshness::OnProof(raft::ReadProof proof) {
+  users_ = UserWait::kNone;
+  grant_ = proof == raft::ReadProof::kLease ? ReadGrant::kLease : ReadGrant::kQuorum;
+}
+
+void Freshness::OnRefusal() {
+  if (awaits_users()) {
+    users_ = UserWait::kGivenUp;
+  } else {
+    refused_ = true;
+  }
+}
+
 void Pass::Begin() {
-  begin = applied = small_end = next;
-  attached_reads = small_calls = 0;
-  slow = found_nothing = false;
-  encoded.clear();
-  removals.clear();
-  side.clear();
+  begin = applied.next = next;
+  reads = PassReads(next);
+  log.slow = applied.found_nothing = false;
+  log.encoded.clear();
+  log.removals.clear();
+  log.side.clear();
 }
 
 void Pass::Clear() {
-  begin = next = applied = small_end = attached_reads = small_calls = 0;
-  slow = found_nothing = false;
-  ClearBounded(&encoded);
-  if (!spliced.empty()) spliced = {};
-  ClearBounded(&side);
-  removals.clear();
-  needs_worker = reads_refused = awaited_replicas = met_handover = false;
-  runaway_passes = 0;
-  awaited_slots_version = 0;
-  read_grant = ReadGrant::kNone;
-  login_wait = LoginWait::kNone;
+  begin = next = 0;
+  needs_worker = false;
+  freshness = {};
+  handover = {};
+  applied = {};
+  ClearBounded(&log.encoded);
+  if (!log.spliced.empty()) log.spliced = {};
+  ClearBounded(&log.side);
+  log.removals.clear();
 }
 
 void Batch::Reset() {
@@ -119,18 +131,18 @@ void Batch::NoteError(std::string_view error) const {
 
 std::string* Batch::NextRecord(keyspace::StripeSet stripes) {
   if (!has_pending_writes()) BeginRecords(session_.user().digest);
-  pass.stripes.Merge(stripes);
-  return &pass.encoded;
+  pass.log.stripes.Merge(stripes);
+  return &pass.log.encoded;
 }
 
 void Batch::BeginRecords(uint64_t user_digest) {
-  pass.user_digest = user_digest;
-  pass.encoded.clear();
-  pass.spliced.Clear();
-  pass.stripes = {};
+  pass.log.user_digest = user_digest;
+  pass.log.encoded.clear();
+  pass.log.spliced.Clear();
+  pass.log.stripes = {};
   raft::AppendGuard(
       {.user = session_.user().name, .digest = GuardDigest(user_digest, pass.slots_version)},
-      &pass.encoded);
+      &pass.log.encoded);
 }
 
 void Batch::AppendWrite(const Request& request) {
@@ -142,19 +154,30 @@ void Batch::AppendWrite(const Request& request) {
   } else if (request.logged_args.empty() && IsDataWrite(command)) {
     stripes = StripesOrAll(command, ArgsOf(request), request.hashed_key());
   }
-  raft::AppendCommand(
-      static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord(stripes), &pass.spliced,
-      wait.request == pass.begin && &request == &requests[pass.begin] ? wait.logged
-                                                                      : raft::Waiter());
+  raft::AppendCommand(static_cast<uint64_t>(request.db), LoggedArgsOf(request), NextRecord(stripes),
+                      &pass.log.spliced,
+                      wait.request == pass.begin && &request == &requests[pass.begin]
+                          ? wait.logged
+                          : raft::Waiter());
 }
 
 void Batch::AppendRemovals() {
   std::array<std::string_view, 2> args;
-  for (const Removal& removal : pass.removals) {
+  for (const Removal& removal : pass.log.removals) {
     keyspace::StripeSet stripes;
     if (!removal.time_only) stripes.AddKey(removal.key);
     raft::AppendCommand(static_cast<uint64_t>(removal.db), removal.Args(&args),
                         NextRecord(stripes));
+  }
+}
+
+void Batch::SealRecords() { raft::SealGuard(&pass.log.encoded, pass.log.spliced.bytes()); }
+
+void Batch::RewindTo(size_t index) {
+  while (pass.next > index) {
+    Request& request = requests[--pass.next];
+    request.state = RequestState::kWaiting;
+    request.side_begin = request.side_end = 0;
   }
 }
 
@@ -178,7 +201,7 @@ void Batch::MarkAnswered(Request& request, size_t begin) {
   request.state = RequestState::kAnswered;
   if (!has_pending_writes()) return;
   request.side_begin = static_cast<uint32_t>(begin);
-  request.side_end = static_cast<uint32_t>(pass.side.size());
+  request.side_end = static_cast<uint32_t>(pass.log.side.size());
 }
 
 Step Batch::LeaveToApplier(Request& request, RequestState state) {
@@ -194,12 +217,12 @@ Step Batch::LogWrite(Request& request) {
     wait.logged.timeout_ms = static_cast<uint64_t>(std::max<int64_t>(1, left_ms));
   }
   AppendWrite(request);
-  pass.slow |= !IsFast(*request.command, ArgsOf(request));
+  MarkSlow(!IsFast(*request.command, ArgsOf(request)));
   LeaveToApplier(request, RequestState::kWrite);
   // A blocking command may find nothing and wait again, so it must be the last request of its pass.
   if (!next_blocks()) return Step::kDone;
   wait.tried_late = wait.end() == WaitEnd::kTimeout;
-  return EndPassAfterRequest();
+  return Step::kLastOfPass;
 }
 
 // Decides whether CLIENT REPLY drops the request's reply. The decision is made only once, even if
@@ -211,18 +234,33 @@ void Batch::DecideSuppression(Request& request) {
   request.suppressed = session_.DropsReply() && !sends_messages;
 }
 
-Step Batch::EndPassAfterRequest() {
-  ++pass.next;
-  return Step::kEndPass;
+Step Batch::Reject(std::string_view error) {
+  need.error = error;
+  return Step::kReject;
 }
 
-Step Batch::MoveToWorker() {
-  pass.needs_worker = true;
-  return has_pending_writes() ? Step::kEndPass : Step::kMoveToWorker;
+Step Batch::RejectVerbatim(std::string_view error) {
+  need.error = error;
+  return Step::kRejectVerbatim;
+}
+
+Step Batch::Await(std::function<Event()> begin) {
+  need.begin_event = std::move(begin);
+  return Step::kAwaitEvent;
+}
+
+Step Batch::AwaitAfterReplies(std::function<Event()> begin) {
+  need.begin_event = std::move(begin);
+  return Step::kAwaitEventAfterReplies;
+}
+
+Step Batch::RetryAfter(runtime::Duration pause) {
+  need.pause = pause;
+  return Step::kRetryLater;
 }
 
 Step Batch::RemoveFirst(std::vector<Removal> removals) {
-  pass.removals = std::move(removals);
+  pass.log.removals = std::move(removals);
   AppendRemovals();
   return Step::kEndPass;
 }

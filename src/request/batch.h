@@ -27,11 +27,11 @@
 //     |                  QUEUED <-------------- Dispatcher::Resume ---------------+
 //     |                    | ClientBatch::Run                                     |
 //     |        Complete    v                                                      |
-//  RETURNING <--------- RUNNING ------- RunPass, if a request must wait ------> PARKED
+//  RETURNING <--------- RUNNING --------- Wait, if a stage asks for it -------> PARKED
 //     ^                    | Propose                                             |  ^
 //     |                    v                                                     |  |
 //     +--- OnFailed --- PROPOSED <------- RunWoken, for a blocked client --------+  |
-//     |          Applier:: |  ^                                                     |
+//     |     BatchApplier:: |  ^                                                     |
 //     |         ApplyBatch v  | OnSkipped, if the guard has failed                  |
 //     +--- OnApplied -- APPLYING -- OnApplied, if a blocking command found nothing -+
 //
@@ -42,7 +42,7 @@
 //   PARKED     one of these:         None. The batch waits for:
 //                Node::AwaitRead       this node's data to become fresh enough
 //                BlockedClients        a key, as in BLPOP
-//                ParkedBatches         anything else (Batch::Park)
+//                ParkedBatches         an event or a time (Step)
 //   PROPOSED   the Raft node         None. If the proposal fails, OnFailed runs on any thread.
 //   APPLYING   the applier           The holder of the apply lock, which may change midway.
 //   RETURNING  the session's loop    None. The replies may first wait for the clients that the pass
@@ -56,6 +56,7 @@
 // replies so far stay in `outcome`.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <cstdint>
@@ -104,7 +105,7 @@ namespace kiwi::request {
 // Where the reply to a request comes from.
 enum class RequestState : uint8_t {
   kWaiting,   // The request has not been executed yet.
-  kAnswered,  // Already in PassOutcome::replies, or in Pass::side at [side_begin, side_end).
+  kAnswered,  // Already in PassOutcome::replies, or in PassLog::side at [side_begin, side_end).
   kWrite,     // The applier replies when it applies the request's record.
   kRead,      // The applier runs the read at the pass's log position.
   kExec,      // The applier runs the transaction at the pass's log position.
@@ -125,26 +126,27 @@ struct Request {
   const InputFault fault = InputFault::kNone;  // If set, the only argument is the error text.
   keyspace::HashedKey key = {};  // Unset unless the first argument is a key of moderate size.
 
-  // --- as executed ---
-  RequestState state = RequestState::kWaiting;
-  uint8_t resp_version = 2;      // The session's protocol version at execution.
-  bool suppressed = false;       // CLIENT REPLY OFF or SKIP drops the reply.
-  bool expiry_proposed = false;  // The read has already proposed to delete its expired keys.
-  // How many times a proposal to delete the read's expired keys was lost in a leader change.
-  uint8_t expiry_failures = 0;
-  bool suppression_decided = false;
+  // --- written by the runner ---
+  int db = 0;                // The session's database at execution.
+  uint8_t resp_version = 2;  // The session's protocol version at execution.
+  uint16_t retries = 0;      // How often the request has waited after Step::kRetryLater.
   bool tracking_decided = false;
-  bool reported = false;       // The statistics have counted this WATCH or MULTI.
-  bool tracked = false;        // CLIENT TRACKING applies to the keys that this request reads.
-  bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
-  bool lacks_room = false;  // The node's account has refused the request, so it must not be logged.
-  uint16_t room_waits = 0;  // How often the request has waited for the account.
-  uint8_t refresh_waits = 0;  // How often a script has waited for the subscriber counts.
-  bool on_replica = false;    // See Placement::on_replica.
-  bool looked_up = false;     // PeerLookups has asked the other nodes.
-  int db = 0;                 // The session's database at execution.
+  bool tracked = false;  // CLIENT TRACKING applies to the keys that this request reads.
+
+  // --- written by Batch, when a stage answers or logs the request ---
+  RequestState state = RequestState::kWaiting;
+  bool suppression_decided = false;
+  bool suppressed = false;  // CLIENT REPLY OFF or SKIP drops the reply.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
+
+  // --- written by one stage each ---
+  bool on_replica = false;  // Admission. See Placement::on_replica.
+  bool looked_up = false;   // PeerLookups has asked the other nodes.
+  bool reported = false;    // TransactionRunner has counted this WATCH or MULTI.
+  // ReadPath has proposed to delete the read's expired keys. Reset if the read must try again.
+  bool expiry_proposed = false;
+  uint8_t expiry_failures = 0;  // How often a leader change has lost that proposal.
   // The transaction of an EXEC request. It is kept until the batch ends, because deferred replies
   // may refer to its arguments.
   std::unique_ptr<Transaction> transaction;
@@ -266,6 +268,7 @@ class BlockedWait {
   bool paused = false;      // The command could run, but CLIENT PAUSE is holding it back.
   bool tried_late = false;  // It has tried to pop after its timeout.
   raft::Waiter logged;      // For the record of its next pop.
+  bool awaited_replicas = false;  // The next request is a WAIT that has begun its wait.
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }
@@ -283,21 +286,38 @@ class BlockedWait {
 class Batch;
 struct LargeArgs;  // Defined in upload.h.
 
-// Returns the value for raft::Guard::digest, which makes all nodes skip the guarded records if the
-// ACL user or the slot states have changed. A `slots_version` of 0 accepts any slot states.
-inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
-  return user_digest + slots_version;
-}
-
-// Tells the batch runner what to do after a request. After any step but kDone, the request at
-// `Pass::next` runs again from its start.
+// A stage's answer to the batch runner: the request is finished, or it needs something. A stage
+// that lets the request go on to the next stage returns nullopt instead.
+//
+// Only the runner waits. From kEndPass on, it first ends a pass that has pending writes, so a stage
+// need not look for them. The request then runs again from the first stage.
 enum class Step : uint8_t {
-  kDone,          // The request is answered, or the applier will answer it.
-  kEndPass,       // The pass's writes must be applied and its replies sent first.
-  kAwaitRead,     // This node's data must become fresh enough first.
+  kDone,            // The request is answered, or the applier will answer it.
+  kLastOfPass,      // The applier will answer the request, and no other may follow in its pass.
+  kReject,          // See Batch::Reject.
+  kRejectVerbatim,  // See Batch::RejectVerbatim.
+  // The client waits for a key, and another thread may own the batch already. This is the one wait
+  // that a stage begins itself, because it must do so under the locks of the keys.
+  kBlocked,
+
+  kEndPass,       // The pass's writes must be applied and its replies sent.
   kMoveToWorker,  // The request needs a thread that may block.
-  kPark,          // The request waits for an event (Batch::Park).
-  kBlocked,       // The client waits for a key, and another thread may own the batch already.
+  kAwaitRead,     // This node's data must become fresh enough.
+  kAwaitUsers,    // This node should catch up with the ACL users, but not for long.
+  kAwaitEvent,    // See Batch::Await.
+  // Before these two waits, the runner also sends the replies so far.
+  kAwaitEventAfterReplies,  // See Batch::AwaitAfterReplies.
+  kRetryLater,              // See Batch::RetryAfter.
+};
+
+// Something for which a batch waits without a thread.
+//
+// With a deadline, the wait also ends when that expires, the client leaves or is unblocked, or the
+// server stops. The future is then cancelled, so its work must not refer to the batch. Without a
+// deadline it may, but it must end by itself within a bounded time, also at a shutdown.
+struct Event {
+  runtime::Future<Status> future;
+  std::optional<runtime::Deadline> deadline = {};
 };
 
 // The grounds on which a batch may read this node's data:
@@ -308,9 +328,31 @@ enum class Step : uint8_t {
 //     acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kUnmarked, kQuorum, kLease };
 
-// Whether the batch is waiting for its provisional login to be confirmed. If the wait fails, the
-// batch continues with the login unconfirmed (admission.h).
-enum class LoginWait : uint8_t { kNone, kWaiting, kGivenUp };
+// What a batch knows about the freshness of this node's data. It lasts for the rest of the batch.
+class Freshness {
+ public:
+  ReadGrant grant() const { return grant_; }
+  // Returns true if the data are known to include all writes acknowledged before the batch.
+  bool proven() const { return grant_ >= ReadGrant::kQuorum; }
+  // Returns true if a wait for that proof has failed. The batch then does not wait again.
+  bool refused() const { return refused_; }
+  bool awaits_users() const { return users_ == UserWait::kWaiting; }
+  bool may_await_users() const { return !proven() && !refused_ && users_ == UserWait::kNone; }
+
+  void Grant(ReadGrant grant) { grant_ = grant; }
+  void BeginAwaitingUsers() { users_ = UserWait::kWaiting; }
+  // These two end a wait. After a failed wait for the users, the batch continues with its login
+  // unconfirmed (admission.h).
+  void OnProof(raft::ReadProof proof);
+  void OnRefusal();
+
+ private:
+  enum class UserWait : uint8_t { kNone, kWaiting, kGivenUp };
+
+  ReadGrant grant_ = ReadGrant::kNone;
+  UserWait users_ = UserWait::kNone;
+  bool refused_ = false;
+};
 
 // The timing and circuit breaker state of one pass, set when the session submits it.
 // Admission::AdmitPass updates `refused` when the pass leaves the queue.
@@ -323,73 +365,103 @@ struct Submission {
   bool probe = false;
 };
 
-// The progress of a batch. The batch runner writes these fields, except for those marked as the
-// applier's.
-struct Pass {
-  // --- the current pass, which covers the requests [begin, next) ---
-  size_t begin = 0;
-  size_t next = 0;  // The first request that has not been executed.
-  // The applier's cursor. Below `next` it is a request index; from `next` on it counts through
-  // `removals`.
-  size_t applied = 0;
-  size_t attached_reads = 0;
-  size_t small_calls = 0;  // Calls that are not fast, and were tried on a loop or in the applier.
-  // The writes before this request index are known not to produce large values.
-  size_t small_end = 0;
-  bool slow = false;  // Applying the pass may take long.
-  // Set by the applier if the command of a blocked client found nothing to pop.
-  bool found_nothing = false;
-  std::string encoded;  // The records for the log.
-  Splices spliced;      // Large arguments that belong into `encoded`. BeginRecords clears them.
+// The records of a pass. Only the methods of Batch write it.
+struct PassLog {
+  std::string encoded;
+  Splices spliced;              // Large arguments that belong into `encoded`.
   keyspace::StripeSet stripes;  // The stripes that the records lock.
+  uint64_t user_digest = 0;     // The ACL user's digest in the raft::Guard of `encoded`.
+  bool slow = false;            // Applying the records may take long.
+  // Expired keys that must be removed before the next request runs. Their records come last.
+  std::vector<Removal> removals;
   std::string side;  // Replies held back until the earlier writes of the pass have been answered.
-  uint64_t user_digest = 0;  // The ACL user's digest in the raft::Guard of `encoded`.
+};
+
+// Bounds the reads that one pass runs on a net loop or in the applier.
+class PassReads {
+ public:
+  explicit PassReads(size_t first_request = 0) : small_end_(first_request) {}
+
+ private:
+  friend class ReadPath;
+  size_t attached_reads_ = 0;
+  size_t small_calls_ = 0;  // Calls that are not fast, and were tried on a loop or in the applier.
+  size_t small_end_;        // The writes before this request are known not to produce large values.
+};
+
+// The memory that the writes of a pass have reserved, in bytes (memory/maxmemory.h).
+class PassMemory {
+ public:
+  // Returns the growth that the leader must reserve again for a forwarded pass.
+  uint64_t growth() const { return budget_.growth; }
+  // Returns true if the pass is only a barrier, after which the next request may fit.
+  bool awaited() const { return budget_.awaited; }
+  // An upload proposes the growth with its first piece. The keyspace then counts the memory, so the
+  // upload returns to the MemoryBudget what Shrink returns.
+  uint64_t TakeGrowth() { return std::exchange(budget_.growth, 0); }
+  uint64_t Shrink(uint64_t bytes) {
+    bytes = std::min(bytes, budget_.taken);
+    budget_.taken -= bytes;
+    return bytes;
+  }
+
+ private:
+  friend class MemoryLimiter;
+  // The share of maxmemory: `taken` in total, `growth` assigned to writes, and `left` not yet.
+  struct Budget {
+    uint64_t taken = 0;
+    uint64_t left = 0;
+    uint64_t growth = 0;
+    uint64_t overshoot = 0;  // How far the writes may exceed maxmemory.
+    bool awaited = false;
+    bool incomplete = false;  // A script of the pass may add more than was reserved.
+  };
+  Budget budget_;
+  // The share of the node's account (memory/write_estimate.h).
+  uint64_t peak_ = 0;
+  uint64_t unapplied_ = 0;
+  memory::Reservation held_{memory::Use::kWrites};  // Empty while peak_ is small.
+};
+
+// The progress of a batch, grouped by the class that writes it. README.md lists the exceptions.
+struct Pass {
+  // --- BatchRunner ---
+  size_t begin = 0;  // The current pass covers the requests [begin, next).
+  size_t next = 0;   // The first request that has not been executed.
   // The version of the slot states just before the pass's first request was admitted. All nodes
   // skip the pass's records if the version has changed by the time they are applied.
   uint64_t slots_version = 0;
   // The guard failed while a slot was being handed over. Once the batch is resumed, RunPass
   // proposes the same requests again instead of beginning a pass.
   bool skipped = false;
-  // Expired keys that must be removed before the next request runs. The records that remove them
-  // come last in the pass.
-  std::vector<Removal> removals;
-  // The pass's share of the memory budget, in bytes: `taken` from the budget in total, `growth`
-  // assigned to its writes, and `left` not yet assigned.
-  struct Reservation {
-    uint64_t taken = 0;
-    uint64_t left = 0;
-    uint64_t growth = 0;
-    uint64_t overshoot = 0;   // How far the writes may exceed maxmemory.
-    bool awaited = false;     // The next request waits for memory until this pass ends.
-    bool incomplete = false;  // A script of the pass may add more than was reserved.
-  };
-  Reservation reservation;
-  // The pass's share of the node's account, in bytes (write_estimate.h).
-  struct Room {
-    uint64_t estimated = 0;
-    uint64_t unapplied = 0;
-    memory::Reservation held{memory::Use::kWrites};  // Empty while `estimated` is small.
-  };
-  Room room;
-  LapTimer timer;
+  bool needs_worker = false;  // The rest of the batch must not run on a net loop.
   // Delays the reply to a write until the blocked clients that it woke are served, so that the
   // writer's next command sees the popped elements gone, as in Redis. Points to the writer's batch,
   // and is shared by that batch and the woken ones. Dropping the last reference returns the
   // writer's batch to its session.
   std::shared_ptr<Batch> held_reply;
 
-  // --- for the rest of the batch ---
-  bool needs_worker = false;  // The batch must not continue on a net loop.
-  ReadGrant read_grant = ReadGrant::kNone;
-  LoginWait login_wait = LoginWait::kNone;
-  bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
-  bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
-  bool met_handover = false;      // A request has had to wait for a slot handover.
-  uint8_t runaway_passes = 0;     // See commands/core/runaways.h.
-  // The value of slots_version when the batch last waited for a slot handover.
-  uint64_t awaited_slots_version = 0;
+  // --- Admission, for the rest of the batch ---
+  Freshness freshness;
+  struct Handover {
+    bool met = false;              // A request has had to wait for a slot handover.
+    uint64_t awaited_version = 0;  // The value of slots_version at the last such wait.
+  } handover;
 
-  bool gave_up_on_slots() const { return awaited_slots_version == slots_version; }
+  // --- BatchApplier ---
+  struct Applied {
+    // Below Pass::next this is a request index. From there on it counts through the removals.
+    size_t next = 0;
+    bool found_nothing = false;  // The command of a blocked client had nothing to pop.
+    uint8_t runaway_passes = 0;  // For the rest of the batch. See commands/core/runaways.h.
+  } applied;
+
+  PassLog log;        // Batch
+  PassReads reads;    // ReadPath
+  PassMemory memory;  // MemoryLimiter
+  LapTimer timer;     // CommandRecorder
+
+  bool gave_up_on_slots() const { return handover.awaited_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
   void Clear();  // Resets the state for the next batch.
 };
@@ -398,7 +470,7 @@ struct Pass {
 struct PassOutcome {
   std::string replies;       // In request order.
   Splices shared;            // Large values that belong into `replies`.
-  resp::ReplyMemory memory;  // For `replies`, or for Pass::side.
+  resp::ReplyMemory memory;  // For `replies`, or for PassLog::side.
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
@@ -435,11 +507,12 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   std::function<std::optional<Step>()> finish_lookup;
   std::optional<commands::DetachedCall> detached;  // Set while the next request runs detached.
   PassOutcome outcome;
-  struct Parking {
-    runtime::Future<Status> event;
-    std::optional<runtime::Deadline> deadline;
-  };
-  std::optional<Parking> parking;  // Set from Park until the runner hands the batch on.
+  // The details of the last Step that a stage has returned. The runner takes them.
+  struct Need {
+    std::string error;
+    std::function<Event()> begin_event;
+    runtime::Duration pause{};
+  } need;
 
   // Empties the batch. The session calls this before it parses the next requests.
   void Reset();
@@ -448,7 +521,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   uint64_t BeginPass(uint64_t slots_version);
   // Reports a failed request to the span of the batch, if there is one.
   void NoteError(std::string_view error) const;
-  bool has_pending_writes() const { return !pass.encoded.empty(); }
+  bool has_pending_writes() const { return !pass.log.encoded.empty(); }
   // Returns the buffer to which the pass's next record must be appended, which locks `stripes`. If
   // the buffer is empty, first writes a guard for the session's ACL user.
   std::string* NextRecord(keyspace::StripeSet stripes);
@@ -457,8 +530,14 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   void BeginRecords(uint64_t user_digest);
   // Appends the record of a write. It refers to the request's large arguments.
   void AppendWrite(const Request& request);
-  // Appends the records for `pass.removals`.
+  // Appends the records for `pass.log.removals`.
   void AppendRemovals();
+  // Keeps net loops from applying the pass's records, if `slow` is true.
+  void MarkSlow(bool slow = true) { pass.log.slow |= slow; }
+  void SealRecords();  // Completes the guard. Call this before the records are proposed.
+  void DropRecords() { pass.log.encoded.clear(); }
+  // Rewinds the pass to the request `index`. The requests from there on must have no records.
+  void RewindTo(size_t index);
   bool finished() const { return pass.next >= requests.size(); }
   bool needs_worker() const { return requests.slow() || pass.needs_worker; }
   // Returns true if the next request is the blocking command whose state is in `wait`.
@@ -484,7 +563,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
     return next.command->Is(commands::kDenyOom) && !next_has_blocked();
   }
 
-  // --- ways to finish or postpone the next request ---
+  // --- for the stages: ways to finish or postpone the next request ---
   // Calls `write` to produce the reply, which is sent after the replies to the pass's pending
   // writes.
   Step Answer(Request& request, FunctionRef<void(resp::ReplyWriter&)> write);
@@ -496,54 +575,55 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // Adds the request's record to the pass, and leaves the request for the applier to answer. The
   // caller must already have reserved memory for the write.
   Step LogWrite(Request& request);
-  // Ends the pass after a request that was left to the applier.
-  Step EndPassAfterRequest();
-  // Moves the batch to a worker thread. If the pass has pending writes, they are applied first.
-  Step MoveToWorker();
-  // Lets the request wait without a thread until `event` completes, and then run again. The pass
-  // must have no pending writes.
-  //
-  // With a deadline, the wait also ends when that expires, the client leaves or is unblocked, or
-  // the server stops. The event is then cancelled, so its work must not refer to the batch. Without
-  // a deadline it may, but it must end by itself within a bounded time, also at a shutdown.
-  Step Park(runtime::Future<Status> event, std::optional<runtime::Deadline> deadline = {}) {
-    parking = {std::move(event), deadline};
-    return Step::kPark;
-  }
+  // Has the runner answer with `error`. Inside MULTI, this makes EXEC fail. A rejected EXEC
+  // discards its transaction and wraps the error in EXECABORT.
+  Step Reject(std::string_view error);
+  // Works like Reject, but never wraps the error, because clients act on its code, such as MOVED.
+  Step RejectVerbatim(std::string_view error);
+  // Has the runner call `begin` once the pass has no pending writes, and wait for its result. The
+  // runner may also run the request again without calling `begin`.
+  Step Await(std::function<Event()> begin);
+  // Works like Await, for a wait so long that the client should first get its replies so far.
+  Step AwaitAfterReplies(std::function<Event()> begin);
+  // Has the runner release the request's memory, and run it again after `pause`.
+  Step RetryAfter(runtime::Duration pause);
   // Ends the pass with records that remove keys.
   Step RemoveFirst(std::vector<Removal> removals);
   // Ends the pass with a no-op record, so that the next request runs after all earlier entries are
   // applied.
   Step AwaitBarrier() { return RemoveFirst({{.time_only = true}}); }
 
-  // Appends a reply from `pass.side` to the replies. The applier calls this once it has answered
-  // the writes that precede the request.
+  // Appends a reply from `pass.log.side` to the replies. The applier calls this once it has
+  // answered the writes that precede the request.
   void AppendEarlyReply(const Request& request) {
-    outcome.replies.append(pass.side, request.side_begin, request.side_end - request.side_begin);
+    outcome.replies.append(pass.log.side, request.side_begin,
+                           request.side_end - request.side_begin);
   }
 
   // --- raft::ReadWaiter ---
-  bool patient() const final { return pass.login_wait != LoginWait::kWaiting; }
+  bool patient() const final { return !pass.freshness.awaits_users(); }
 
   // --- raft::Proposal ---
-  std::string_view records() const final { return pass.encoded; }
-  const Splices* splices() const final { return pass.spliced.empty() ? nullptr : &pass.spliced; }
+  std::string_view records() const final { return pass.log.encoded; }
+  const Splices* splices() const final {
+    return pass.log.spliced.empty() ? nullptr : &pass.log.spliced;
+  }
   // A write is not retried after its client has disconnected. The retry could pop an element that
   // nobody receives, or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {
     return !session_.closed() && !session_.input_ended() && !session_.record->killed();
   }
   scheduler::Priority priority() const final { return requests.priority(); }
-  bool slow() const final { return pass.slow; }
-  raft::Stripes stripes() const final { return pass.stripes.bits(); }
-  uint64_t growth() const final { return pass.reservation.growth; }
+  bool slow() const final { return pass.log.slow; }
+  raft::Stripes stripes() const final { return pass.log.stripes.bits(); }
+  uint64_t growth() const final { return pass.memory.growth(); }
   raft::LogTimes* log_times() final { return outcome.times.sampled ? &outcome.times.log : nullptr; }
   raft::EntryTrace trace() const final {
     return {.id = trace_id == nullptr ? std::string_view() : std::string_view(*trace_id)};
   }
 
  private:
-  std::string& reply_buffer() { return has_pending_writes() ? pass.side : outcome.replies; }
+  std::string& reply_buffer() { return has_pending_writes() ? pass.log.side : outcome.replies; }
   void DecideSuppression(Request& request);
 
   SessionState& session_;

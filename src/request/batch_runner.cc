@@ -8,15 +8,11 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/memory_account.h"
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "clients/pubsub/pubsub.h"
-#include "commands/core/budget.h"
 #include "commands/core/once_call.h"
-#include "commands/core/runaways.h"
 #include "commands/scripting/function.h"
-#include "raft/node/entry_codec.h"
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/internal_write.h"
@@ -44,17 +40,10 @@ bool ReserveReplies(PassOutcome& outcome) {
 
 // A pass ends at the first parts in `outcome.deferred`, which keeps `outcome.shared` in order.
 bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
-  return batch.outcome.reply_bytes() + batch.pass.side.size() > kPassReplyBytesMax ||
+  return batch.outcome.reply_bytes() + batch.pass.log.side.size() > kPassReplyBytesMax ||
          batch.outcome.deferred.pending() || batch.outcome.deferred.parts() != 0 ||
          batch.session().closing() || batch.session().login.delayed() ||
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
-}
-
-bool MayRunAway(const Request& request) {
-  const Command& command = *request.command;
-  return request.is_exec() || command.Is(commands::kScript) ||
-         command.Is(commands::Special::kOnce) ||
-         (command.Is(commands::kWrite) && !commands::IsAlwaysAffordable(command));
 }
 
 // Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
@@ -72,22 +61,24 @@ bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
           (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
 }
 
-// Rewinds the pass to its elided WATCH. This is safe because the requests after the WATCH have
-// added no records, and none of their replies has been sent.
-void TakeBackWatch(Batch& batch) {
-  const size_t watch = batch.session().TakeBackElidedWatch();
-  while (batch.pass.next > watch) {
-    Request& request = batch.requests[--batch.pass.next];
-    request.state = RequestState::kWaiting;
-    request.side_begin = request.side_end = 0;
-  }
+// Notes the command in its session: for CLIENT LIST, and whether its keys are tracked. The latter
+// is decided once, because Decide consumes the CLIENT CACHING flag.
+void NoteCommand(SessionState& session, Request& request) {
+  const Command& command = *request.command;
+  session.record->last_command.store(command.id, std::memory_order_relaxed);
+  if (!session.tracking().on() || (command.Is(commands::kTransaction) && !request.is_exec()))
+    return;
+  if (!std::exchange(request.tracking_decided, true))
+    request.tracked = session.tracking().Decide(command);
 }
 
-// Decides once per request whether its keys are tracked, because Decide consumes the CLIENT CACHING
-// flag.
-void DecideTracking(SessionState& session, Request& request) {
-  if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
-  request.tracked = session.tracking().Decide(*request.command);
+// Returns true if the pass must end before its next request gets what it needs.
+bool MustEndPassFor(Step step, const Batch& batch) {
+  // The request runs again once the elided WATCH is undone, so it must be rejected only then.
+  if (step == Step::kReject || step == Step::kRejectVerbatim)
+    return batch.session().multi.elided_watch.has_value();
+  return step == Step::kEndPass || batch.has_pending_writes() ||
+         (step >= Step::kAwaitEventAfterReplies && !batch.outcome.replies.empty());
 }
 
 // Call this when a pass's proposal was lost in a leader change. If the pass was deleting expired
@@ -95,11 +86,11 @@ void DecideTracking(SessionState& session, Request& request) {
 // expired keys. After kFailuresMax lost proposals, the read is refused.
 void RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
-  if (batch.pass.removals.empty()) return;
+  if (batch.pass.log.removals.empty()) return;
   Request& read = batch.requests[batch.pass.next];
   if (!std::exchange(read.expiry_proposed, false)) return;
-  batch.pass.read_grant = ReadGrant::kNone;
-  if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
+  batch.pass.freshness.Grant(ReadGrant::kNone);
+  if (++read.expiry_failures == kFailuresMax) batch.pass.freshness.OnRefusal();
 }
 
 // Replaces the request's reply, which starts at `begin`, by `error`. Does nothing if `error` is
@@ -167,17 +158,12 @@ void ClientBatch::OnWaitEnds() {
 }
 
 void ClientBatch::ReadReady(raft::ReadProof proof) {
-  pass.login_wait = LoginWait::kNone;
-  pass.read_grant = proof == raft::ReadProof::kLease ? ReadGrant::kLease : ReadGrant::kQuorum;
+  pass.freshness.OnProof(proof);
   path_.dispatcher.Resume(*this);
 }
 
 void ClientBatch::ReadRefused() {
-  if (pass.login_wait == LoginWait::kWaiting) {
-    pass.login_wait = LoginWait::kGivenUp;
-  } else {
-    pass.reads_refused = true;
-  }
+  pass.freshness.OnRefusal();
   path_.dispatcher.Resume(*this);
 }
 
@@ -196,7 +182,7 @@ void BatchRunner::RunPass(Batch& batch) {
   const uint64_t begin_ticks = batch.BeginPass(path_.admission.slots_version());
   if (batch.requests.empty()) [[unlikely]] {
     const Step step = path_.authorizer.LogInByCertificate(batch);
-    return step == Step::kAwaitRead ? path_.node.AwaitRead(&batch) : Complete(batch);
+    return step == Step::kDone ? Complete(batch) : Wait(batch, step);
   }
   TraceScope trace(batch.trace_id);
   const Transaction& transaction = batch.session().multi;
@@ -207,27 +193,22 @@ void BatchRunner::RunPass(Batch& batch) {
     if (path_.dispatcher.Holds(batch)) break;
     if (transaction.elided_watch && !MayFollowElidedWatch(batch.session(), request)) break;
 
-    const Step step = Execute(batch, request);
-    if (step == Step::kEndPass) break;
-    if (step == Step::kBlocked) return;
-    KIWI_DCHECK(step == Step::kDone || !batch.has_pending_writes(),
-                "a pass must not wait while it has pending writes");
-    if (step == Step::kPark) return path_.parked.Add(batch);
-    if (step == Step::kMoveToWorker) return path_.dispatcher.Resume(batch);
-    if (step == Step::kAwaitRead) {
-      if (batch.trace_id != nullptr)
-        KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
-      return FailsFast(batch, batch.pass.next) ? batch.ReadRefused() : path_.node.AwaitRead(&batch);
+    if (const Step step = Execute(batch, request); step != Step::kDone) [[unlikely]] {
+      if (step == Step::kBlocked) return;
+      if (step == Step::kLastOfPass) ++batch.pass.next;
+      if (step == Step::kMoveToWorker) batch.pass.needs_worker = true;
+      if (MustEndPassFor(step, batch)) break;
+      if (!Reject(batch, request, step)) return Wait(batch, step);
     }
-
     Advance(batch);
     if (batch.finished() || IsPassFull(batch, begin_ticks) || !ReserveReplies(batch.outcome)) break;
   }
   trace.End();  // Writing the log serves other batches too, so it is not traced.
 
   if (!batch.has_pending_writes()) return Complete(batch);
-  if (transaction.elided_watch) TakeBackWatch(batch);
-  batch.pass.slow |= batch.record_bytes() > kFastBytes;
+  // The requests after an elided WATCH have added no records, and none of their replies is sent.
+  if (transaction.elided_watch) batch.RewindTo(batch.session().TakeBackElidedWatch());
+  batch.MarkSlow(batch.record_bytes() > kFastBytes);
   Propose(batch);
   // On a net loop, do not write the log now. The loop writes it once per iteration, for all batches
   // together.
@@ -235,91 +216,100 @@ void BatchRunner::RunPass(Batch& batch) {
   path_.dispatcher.workers_have_more() ? path_.node.WakeLog() : path_.node.Kick(MayBlock::kYes);
 }
 
+// The stages of a request. Each one lets the request go on, or returns what it needs.
 Step BatchRunner::Execute(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   request.resp_version = static_cast<uint8_t>(session.resp_version());
   request.db = session.db();
 
-  // Continue a request that has already been admitted. A blocked client goes through admission
-  // again only when one of its keys has an element, or when this node has stopped serving.
-  if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
-  if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
-                              (batch.wait.waited() && path_.admission.Serves(batch)))) {
-    if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
-  }
-
+  if (const auto step = ContinueAdmitted(batch, request)) return *step;
   if (const auto step = path_.admission.Admit(batch, request)) return *step;
-  const Command& command = *request.command;
   if (const auto step = path_.lookups.Await(batch, request)) return *step;
-  if (session.multi.Queues(command)) return path_.transactions.Enqueue(batch, request);
-  if (batch.pass.runaway_passes >= commands::kRunawaysMax && MayRunAway(request)) [[unlikely]]
-    return path_.recorder.Reject(batch, request, commands::kAfterRunaways);
-  // All records of a pass must belong to one ACL user, so commands such as AUTH wait for the next
-  // pass.
-  if (command.Is(commands::kNoAuth) && batch.has_pending_writes()) return Step::kEndPass;
-  session.record->last_command.store(command.id, std::memory_order_relaxed);
-  if (!command.Is(commands::kTransaction) || request.is_exec()) DecideTracking(session, request);
+  if (session.multi.Queues(*request.command)) return path_.transactions.Enqueue(batch, request);
+  if (const auto step = path_.admission.AdmitToPass(batch, request)) return *step;
+  NoteCommand(session, request);
+  if (const auto step = path_.fetcher.Await(batch, request)) return *step;
+  if (const auto step = path_.admission.AwaitFreshData(batch, request)) return *step;
+  if (const auto step = path_.admission.Throttle(batch, request)) return *step;
+  if (const auto step = path_.blocking.Await(batch, request)) return *step;
+  return RunCommand(batch, request);
+}
 
-  // Wait for whatever the command needs. PING or MULTI need not wait for the earlier writes of
-  // their pipeline, unless a monitor would see them out of order.
-  if (batch.has_pending_writes() && path_.recorder.monitored() &&
-      !command.Is(commands::kWrite | commands::kReadOnly) &&
-      !command.Is(commands::Special::kPublish)) {
-    return Step::kEndPass;
-  }
-  if (keyspace::Tier::Get() != nullptr) [[unlikely]] {
-    if (const auto step = path_.fetcher.Await(batch, request)) return *step;
-  }
-  if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking) ||
-      command.Is(commands::Special::kMigrate) || command.spec->detached) {
-    if (const auto step = path_.admission.AdmitRead(batch, request)) return *step;
-  }
-  if (command.Is(commands::Special::kSubscribe)) {
-    if (const auto step = path_.admission.AdmitSubscription(batch, request)) return *step;
-    const bool adds = command.spec->channels.first != 0;
-    if (adds && !session.ReserveFor(command, batch.ArgsOf(request)))
-      return path_.recorder.Reject(batch, request, memory::kNoRoomError);
-  }
-  if (command.Is(commands::kBlocking)) {
-    if (const auto step = path_.blocking.AwaitKeys(batch, request)) return *step;
-  } else if (const auto step = path_.admission.Throttle(batch, request)) {
-    return *step;
-  }
-  if (command.Is(commands::kAwaitsReplicas)) {
-    if (const auto step = path_.blocking.AwaitReplicas(batch, request)) return *step;
-  }
+// Answers the request and returns true if `step` is a rejection.
+bool BatchRunner::Reject(Batch& batch, Request& request, Step step) {
+  if (step != Step::kReject && step != Step::kRejectVerbatim) return false;
+  const std::string error = std::exchange(batch.need.error, {});
+  step == Step::kReject ? path_.recorder.Reject(batch, request, error)
+                        : path_.recorder.RejectVerbatim(batch, request, error);
+  return true;
+}
 
-  // Run the command. MIGRATE is not logged as a write: it runs on this node, and logs its deletions
-  // itself.
+// Begins the wait that a stage has asked for, and hands the batch on.
+void BatchRunner::Wait(Batch& batch, Step step) {
+  KIWI_DCHECK(!batch.has_pending_writes(), "a pass must not wait while it has pending writes");
+  switch (step) {
+    case Step::kMoveToWorker:
+      path_.memory.Release(batch);
+      return path_.dispatcher.Resume(batch);
+    case Step::kAwaitUsers:
+      batch.pass.freshness.BeginAwaitingUsers();
+      [[fallthrough]];
+    case Step::kAwaitRead:
+      if (batch.trace_id != nullptr)
+        KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
+      return FailsFast(batch, batch.pass.next) ? batch.ReadRefused() : path_.node.AwaitRead(&batch);
+    case Step::kRetryLater: {
+      uint16_t& retries = batch.requests[batch.pass.next].retries;
+      if (retries < UINT16_MAX) ++retries;
+      path_.memory.Release(batch);
+      return path_.parked.Add(batch, {{}, path_.node.runtime().After(batch.need.pause)});
+    }
+    default:
+      return path_.parked.Add(batch, std::exchange(batch.need.begin_event, nullptr)());
+  }
+}
+
+// Continues a request that was admitted before it waited. A blocked client goes through admission
+// again only when one of its keys has an element, or when this node has stopped serving.
+inline std::optional<Step> BatchRunner::ContinueAdmitted(Batch& batch, Request& request) {
+  if (batch.IsUploaded(batch.pass.next)) return FinishUpload(batch, request);
+  const bool still_blocked =
+      batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
+                              (batch.wait.waited() && path_.admission.Serves(batch)));
+  return still_blocked ? path_.blocking.Await(batch, request) : std::nullopt;
+}
+
+// The last stage answers the command or logs it. MIGRATE is not logged as a write: it runs on this
+// node, and logs its deletions itself.
+inline Step BatchRunner::RunCommand(Batch& batch, Request& request) {
+  const Command& command = *request.command;
   if (command.Is(commands::kTransaction)) return path_.transactions.Execute(batch, request);
   if (command.Is(commands::kScript)) return path_.scripts.Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return ExecuteOnce(batch, request);
   if (command.spec->detached) [[unlikely]]
     return ExecuteDetached(batch, request);
   if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
-    return CurrentLoop() != nullptr ? batch.MoveToWorker() : ExecuteLocally(batch, request);
+    return CurrentLoop() != nullptr ? Step::kMoveToWorker : ExecuteLocally(batch, request);
   if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
     return ExecuteWrite(batch, request);
   }
   if (command.Is(commands::kReadOnly)) return path_.reads.Execute(batch, request);
   if (command.Is(commands::Special::kPublish) && path_.admission.LogsMessages(batch)) {
-    if (const std::optional<Step> step = path_.admission.AdmitMessage(batch, request)) return *step;
+    if (const std::optional<Step> step = path_.admission.AdmitMessage(batch)) return *step;
     return ExecuteWrite(batch, request);
   }
   return ExecuteLocally(batch, request);
 }
 
 Step BatchRunner::ExecuteDetached(Batch& batch, Request& request) {
-  if (CurrentLoop() != nullptr || batch.has_pending_writes()) return batch.MoveToWorker();
+  if (CurrentLoop() != nullptr || batch.has_pending_writes()) return Step::kMoveToWorker;
   if (!batch.detached && batch.NeedsMemory(request)) {
-    if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
-    if (request.out_of_memory)
-      return path_.recorder.Reject(batch, request,
-                                   request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError);
+    if (const auto step = path_.memory.Reserve(batch, request).StepFor(batch, /*deny_oom=*/true))
+      return *step;
   }
   if (!batch.detached) batch.detached = BeginDetachedCall(batch);
   const Step step = ExecuteLocally(batch, request);
-  if (step == Step::kDone) path_.memory.Release(batch);  // The call's own writes are applied.
+  if (step != Step::kAwaitEvent) path_.memory.Release(batch);  // The call's own writes are applied.
   return step;
 }
 
@@ -333,14 +323,11 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
     if (const std::optional<Step> step = path_.reads.AnswerNoOpWrite(batch, request)) return *step;
   }
   if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
-  if (needs_memory) {
-    if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
-    if (request.out_of_memory)
-      return path_.recorder.Reject(batch, request,
-                                   request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError);
-  } else if (!request.command->Is(commands::kBlocking) || GrowsAboveMaxmemory(*request.command)) {
-    if (const std::optional<Step> step = path_.memory.ReserveRoom(batch, request)) return *step;
-    if (request.lacks_room) return path_.recorder.Reject(batch, request, memory::kNoRoomError);
+  if (needs_memory || !request.command->Is(commands::kBlocking) ||
+      GrowsAboveMaxmemory(*request.command)) {
+    const MemoryVerdict memory = needs_memory ? path_.memory.Reserve(batch, request)
+                                              : path_.memory.ReserveExempt(batch, request);
+    if (const std::optional<Step> step = memory.StepFor(batch, needs_memory)) return *step;
   }
   if (const std::optional<Step> step = BeginUpload(batch, request)) return *step;
   return batch.LogWrite(request);
@@ -350,22 +337,22 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
 // none.
 std::optional<Step> BatchRunner::BeginUpload(Batch& batch, const Request& request) {
   if (batch.requests.bytes_held() < kUploadBytesMin) return std::nullopt;
-  std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
+  const std::shared_ptr<LargeArgs> large = LargeArgs::Of(*request.command, batch.ArgsOf(request));
   if (large == nullptr) return std::nullopt;
-  // Before the upload begins, end the pass so that earlier requests are applied and answered.
-  if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
-  large->keeps_input = path_.recorder.monitored();
-  batch.large_args = std::move(large);
-  batch.large_request = batch.pass.next;
-  return batch.Park(Upload::Begin(path_.node, path_.memory.budget(), batch));
+  return batch.AwaitAfterReplies([this, &batch, large] {
+    large->keeps_input = path_.recorder.monitored();
+    batch.large_args = large;
+    batch.large_request = batch.pass.next;
+    return Event{Upload::Begin(path_.node, path_.memory.budget(), batch)};
+  });
 }
 
 // Continues a write whose upload has ended.
 Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
   const LargeArgs& large = *batch.large_args;
-  if (!large.error.empty()) return path_.recorder.Reject(batch, request, large.error);
+  if (!large.error.empty()) return batch.Reject(large.error);
   request.logged_args = large.logged;
-  batch.pass.slow = true;
+  batch.MarkSlow();
   return batch.LogWrite(request);
 }
 
@@ -374,14 +361,15 @@ Step BatchRunner::FinishUpload(Batch& batch, Request& request) {
 Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   const commands::Args args = batch.ArgsOf(request);
   if (const std::string error = commands::OnceError(args); !error.empty())
-    return path_.recorder.Reject(batch, request, error);
+    return batch.Reject(error);
   if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
-  if (const std::optional<Step> step = path_.memory.Reserve(batch, request)) return *step;
+  const MemoryVerdict memory = path_.memory.Reserve(batch, request);
+  if (memory.wait) return *memory.wait;
 
   const commands::Args inner = args.subspan(commands::kOnceArgs);
   commands::LoggedOnce logged{.resp_version = request.resp_version};
-  if (request.out_of_memory) {
-    logged.refusal = request.lacks_room ? memory::kNoRoomError : kOutOfMemoryError;
+  if (memory.refused()) {
+    logged.refusal = memory.error();
   } else if (commands::CommandTable::Get().Find(inner)->Is(commands::kScript)) {
     if (const std::optional<Step> step = path_.scripts.PrepareInner(batch, request, inner))
       return *step;
@@ -423,7 +411,7 @@ bool BatchRunner::IsSharded() const {
 }
 
 void BatchRunner::Advance(Batch& batch) {
-  if (batch.next_blocks() || batch.pass.awaited_replicas) path_.blocking.EndWait(batch);
+  if (batch.next_blocks() || batch.wait.awaited_replicas) path_.blocking.EndWait(batch);
   batch.detached.reset();
   ++batch.pass.next;
 }
@@ -448,17 +436,15 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   batch.BeginPass(path_.admission.slots_version());
   batch.session().SetBlocked(false);
   Request& request = batch.requests[batch.pass.next];
-  const std::optional<Step> step = path_.admission.Admit(batch, request);
-  // The command cannot run yet, because its slot is frozen or the leader is changing. Hand the
-  // batch to the dispatcher, so that an ordinary pass does the waiting.
-  if (step && step != Step::kDone) return path_.dispatcher.Resume(batch);
-  // An ordinary pass also waits for memory, or for the locks that an estimate needs.
-  if (!step && ExecuteWrite(batch, request) != Step::kDone && !batch.has_pending_writes())
-    return path_.dispatcher.Resume(batch);
-  if (!batch.has_pending_writes()) {  // The command was rejected.
+  const std::optional<Step> refusal = path_.admission.Admit(batch, request);
+  const Step step = refusal ? *refusal : ExecuteWrite(batch, request);
+  if (Reject(batch, request, step)) {
     Advance(batch);
     return Complete(batch);
   }
+  // An ordinary pass does all waiting: for a frozen slot, a leader, memory or locks.
+  if (step != Step::kLastOfPass) return path_.dispatcher.Resume(batch);
+  ++batch.pass.next;
 
   if (cause != nullptr) {
     if (cause->pass.held_reply == nullptr) {
@@ -472,14 +458,14 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
 // --- proposing, and the end of a pass ---
 
 void BatchRunner::Propose(Batch& batch) {
-  raft::SealGuard(&batch.pass.encoded, batch.pass.spliced.bytes());
+  batch.SealRecords();
   FailsFast(batch, batch.pass.begin) ? batch.Failed(raft::ProposalError::kNotLeader)
                                      : path_.node.Propose(&batch);
 }
 
 // A blocking command always waits for a leader, or a worker would spin.
 bool BatchRunner::FailsFast(const Batch& batch, size_t index) const {
-  if (!path_.node.driver().fails_fast()) [[likely]]
+  if (!path_.node.driver().fails_fast() || batch.requests.empty()) [[likely]]
     return false;
   const Request& request = batch.requests[index];
   return request.command == nullptr || !request.command->Is(commands::kBlocking) ||
@@ -494,9 +480,9 @@ void BatchRunner::ProposeFromApplier(Batch& batch) {
 }
 
 void BatchRunner::OnApplied(Batch& batch) {
-  KIWI_DCHECK(batch.pass.applied == batch.pass.next + batch.pass.removals.size(),
+  KIWI_DCHECK(batch.pass.applied.next == batch.pass.next + batch.pass.log.removals.size(),
               "a pass is answered only after all its records are applied");
-  if (!batch.pass.found_nothing) return CompleteUnlessHeld(batch);
+  if (!batch.pass.applied.found_nothing) return CompleteUnlessHeld(batch);
   batch.pass.held_reply.reset();
   path_.memory.Release(batch);
   --batch.pass.next;
@@ -504,7 +490,7 @@ void BatchRunner::OnApplied(Batch& batch) {
 }
 
 void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
-  batch.pass.user_digest = user_digest;
+  batch.BeginRecords(user_digest);
   ProposeAgain(batch);
 }
 
@@ -520,13 +506,12 @@ void BatchRunner::ProposeAgain(Batch& batch) {
     // the client whose write woke it.
     if (LogsBlockingCommand(batch)) return RunAgain(batch);
     pass.skipped = true;
-    path_.admission.ParkForSlots(batch);
-    return path_.parked.Add(batch);
+    return path_.parked.Add(batch, path_.admission.BeginSlotWait(batch));
   }
 
   // Propose the raft::Guard even if every write is rejected. The batch must still go through the
   // applier, which puts the replies in request order.
-  batch.BeginRecords(pass.user_digest);
+  batch.BeginRecords(pass.log.user_digest);
   for (size_t i = pass.begin; i < pass.next; ++i) {
     Request& request = batch.requests[i];
     if (request.state == RequestState::kAnswered) continue;
@@ -633,8 +618,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   // The failed pass may have been only a barrier, logged so that the next request could wait for
   // memory. Reject that request, because its write would fail in the same way. If the outcome is
   // unknown, as after a leader change, let the request try again instead.
-  if (pass.reservation.awaited && !unknown) {
-    pass.encoded.clear();
+  if (pass.memory.awaited() && !unknown) {
+    batch.DropRecords();
     path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);
     Advance(batch);
   }

@@ -1,6 +1,7 @@
-// Runs the passes of a batch (batch.h). Each request goes through admission, and is then answered
-// or added to the pass's records. At the end of the pass, the runner proposes the records or
-// returns the replies to the session.
+// Runs the passes of a batch (batch.h). Each request goes through the stages in Execute, and is
+// then answered or added to the pass's records. A stage only says what the request needs (Step),
+// and the runner waits for it. At the end of the pass, the runner proposes the records or returns
+// the replies to the session.
 #pragma once
 
 #include <cstdint>
@@ -41,6 +42,10 @@ class BatchRunner {
 
  private:
   Step Execute(Batch& batch, Request& request);
+  bool Reject(Batch& batch, Request& request, Step step);
+  void Wait(Batch& batch, Step step);
+  std::optional<Step> ContinueAdmitted(Batch& batch, Request& request);
+  Step RunCommand(Batch& batch, Request& request);
   Step ExecuteDetached(Batch& batch, Request& request);
   Step ExecuteWrite(Batch& batch, Request& request);
   std::optional<Step> BeginUpload(Batch& batch, const Request& request);

@@ -656,7 +656,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   if (!batch.next_blocks()) {
     // Workers exit at an error, so an ordinary number of queues is never refused.
     if (args.size() > kMaxKeysAtOnce && !session.ReserveFor(*request.command, args))
-      return recorder_->Reject(batch, request, memory::kNoRoomError);
+      return batch.Reject(memory::kNoRoomError);
     batch.wait = {};
     batch.wait.request = batch.pass.next;
     batch.wait.deadline_ns = DeadlineNs(*timeout_ms);
@@ -676,7 +676,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const keyspace::StripeLock lock(*keyspace_,
                                   commands::CommandTable::Stripes(*request.command, args),
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
-  if (!lock.held()) return batch.MoveToWorker();
+  if (!lock.held()) return Step::kMoveToWorker;
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
   // A resumed client reaches this point before Admission::Admit has run. If its slot has moved to
   // another shard, stop waiting, so that Admit redirects the client.
@@ -726,23 +726,22 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
 
 std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& request) {
   SessionState& session = batch.session();
-  if (batch.has_pending_writes()) return Step::kEndPass;
+  if (batch.has_pending_writes()) return Step::kEndPass;  // The goal is the client's last write.
   const bool unblocked_by_error = session.record->TakeUnblocked();
-  if (batch.pass.awaited_replicas) {
-    if (unblocked_by_error) return recorder_->Reject(batch, request, kUnblockedError);
+  if (batch.wait.awaited_replicas) {
+    if (unblocked_by_error) return batch.Reject(kUnblockedError);
     return std::nullopt;
   }
   const std::optional<WaitArgs> wait = ParseWait(batch.ArgsOf(request), session.last_write());
   if (!wait || node_->replicas().Reached(wait->goal)) return std::nullopt;
-  // Send the earlier replies before waiting, because push messages may be sent to the client during
-  // the wait.
-  if (!batch.outcome.replies.empty()) return Step::kEndPass;
-  session.SetBlocked(true);
-  batch.pass.awaited_replicas = true;
-  const runtime::Runtime& runtime = node_->runtime();
-  return batch.Park(
-      node_->replicas().WhenReached(wait->goal),
-      wait->timeout_ms == 0 ? runtime.Never() : runtime.After(Capped(wait->timeout_ms)));
+  // Push messages may be sent to the client during the wait, and must not overtake its replies.
+  return batch.AwaitAfterReplies([this, &batch, wait = *wait] {
+    batch.session().SetBlocked(true);
+    batch.wait.awaited_replicas = true;
+    const runtime::Runtime& runtime = node_->runtime();
+    return Event{node_->replicas().WhenReached(wait.goal),
+                 wait.timeout_ms == 0 ? runtime.Never() : runtime.After(Capped(wait.timeout_ms))};
+  });
 }
 
 // Returns the monotonic time at which a wait ends, or 0 for a wait without a timeout.
@@ -756,7 +755,7 @@ Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd
     batch.session().CloseAfterReply();
     return batch.Answer(request, [](ReplyWriter&) {});
   }
-  if (unblocked_by_error) return recorder_->Reject(batch, request, kUnblockedError);
+  if (unblocked_by_error) return batch.Reject(kUnblockedError);
   return batch.Answer(request, [&](ReplyWriter& reply) {
     CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
     reply.NullArray();
@@ -766,18 +765,17 @@ Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd
 
 // The client goes on waiting after a null reply, and after an error if its key has changed its type
 // since the wakeup. The command has then changed nothing, so the other nodes need not know.
-void BlockingController::OnPopApplied(const BlockingCall& call, const raft::Waiter& waiter,
+bool BlockingController::OnPopApplied(const BlockingCall& call, const raft::Waiter& waiter,
                                       Batch* batch, std::string_view reply) {
   const bool null = ReplyWriter::IsNull(reply);
-  if (batch != nullptr) {
-    batch->pass.found_nothing = null || (reply.starts_with('-') && batch->wait.waited() &&
-                                         !HasResult(call, /*waited=*/true));
-  }
+  const bool waits = null || (batch != nullptr && reply.starts_with('-') && batch->wait.waited() &&
+                              !HasResult(call, /*waited=*/true));
   blocked_->OnPop(call, waiter, batch, null);
+  return waits;
 }
 
 void BlockingController::EndWait(Batch& batch) {
-  batch.pass.awaited_replicas = false;
+  batch.wait.awaited_replicas = false;
   batch.session().SetBlocked(false);
   blocked_->Leave(batch);
 }

@@ -219,19 +219,24 @@ class BlockingController {
         reads_(reads),
         recorder_(recorder) {}
 
-  // These methods make the command wait for its keys, or for other nodes. They return nullopt if it
-  // can run now. Step::kBlocked transfers ownership of `batch`.
-  std::optional<Step> AwaitKeys(Batch& batch, Request& request);
-  std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
+  // Makes a command such as BLPOP wait for its keys, and WAIT for other nodes. Returns nullopt if
+  // the command can run now. Step::kBlocked transfers ownership of `batch`.
+  std::optional<Step> Await(Batch& batch, Request& request) {
+    if (request.command->Is(commands::kBlocking)) return AwaitKeys(batch, request);
+    if (request.command->Is(commands::kAwaitsReplicas)) return AwaitReplicas(batch, request);
+    return std::nullopt;
+  }
 
   // Handles a pop that the applier has just run, and whose stripes it still holds. `batch` is null
-  // unless the client is this node's. Sets Pass::found_nothing if that client must wait again.
-  void OnPopApplied(const BlockingCall& call, const raft::Waiter& waiter, Batch* batch,
+  // unless the client is this node's. Returns true if that client must wait again.
+  bool OnPopApplied(const BlockingCall& call, const raft::Waiter& waiter, Batch* batch,
                     std::string_view reply);
   // Ends the request's wait.
   void EndWait(Batch& batch);
 
  private:
+  std::optional<Step> AwaitKeys(Batch& batch, Request& request);
+  std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
   Step AnswerEndedWait(Batch& batch, Request& request, WaitEnd end);
   int64_t DeadlineNs(int64_t timeout_ms) const;
 

@@ -207,22 +207,18 @@ CommandRecorder::~CommandRecorder() {
   g_script_stats.compare_exchange_strong(expected, nullptr);
 }
 
-Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
-  if (!request.is_exec() || batch.session().multi.elided_watch)
-    return RejectVerbatim(batch, request, error);
+void CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
+  if (!request.is_exec()) return RejectVerbatim(batch, request, error);
   Show(batch, Call::Of(batch, request));  // MONITOR has shown the MULTI, so show the EXEC too.
   AuditRejected(batch, request, error);
   error = resp::WithoutErrPrefix(error);
-  return AnswerRejected(batch, request,
-                        "EXECABORT Transaction discarded because of: " + std::string(error));
+  AnswerRejected(batch, request,
+                 "EXECABORT Transaction discarded because of: " + std::string(error));
 }
 
-Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
-  // If a WATCH was elided (see batch.h), end the pass instead of rejecting now. The request runs
-  // again in the next pass and is rejected there, so the rejection is reported only once.
-  if (batch.session().multi.elided_watch) return Step::kEndPass;
+void CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
   AuditRejected(batch, request, error);
-  return AnswerRejected(batch, request, error);
+  AnswerRejected(batch, request, error);
 }
 
 // Unknown commands are not audited, because the name may be anything, even a password.
@@ -232,7 +228,7 @@ void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
     auditor_.OnRefused(batch.session(), Call::Of(batch, request), error);
 }
 
-Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
+void CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string_view error) {
   // Abort the open transaction only if the request is running for the first time. Otherwise its
   // pass is being proposed again, and the request was sent before the MULTI that is now open.
   if (request.state == RequestState::kWaiting) {
@@ -243,7 +239,7 @@ Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string
   if (request.command != nullptr) counters().RecordRejected(request.command->id);
   counters().RecordError(error);
   batch.NoteError(error);
-  return batch.Answer(request, [&](resp::ReplyWriter& reply) { reply.Error(error); });
+  batch.Answer(request, [&](resp::ReplyWriter& reply) { reply.Error(error); });
 }
 
 void CommandRecorder::NoteSkipped(const SessionState& session, const Call& call,

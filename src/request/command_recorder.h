@@ -112,11 +112,9 @@ class CommandRecorder {
   // their logged form.
   void NoteReplayed(commands::Args args, int64_t elapsed_ns) const;
 
-  // Answers a request with an error instead of running it. Inside MULTI, this makes EXEC fail. A
-  // rejected EXEC discards its transaction and wraps the error in EXECABORT.
-  Step Reject(Batch& batch, Request& request, std::string_view error);
-  // Works like Reject, but never wraps the error, because clients act on its code, such as MOVED.
-  Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
+  // These answer a request with an error, and report it. See the methods of Batch with these names.
+  void Reject(Batch& batch, Request& request, std::string_view error);
+  void RejectVerbatim(Batch& batch, Request& request, std::string_view error);
   // Reports an ACL denial; the caller must then reject the call. `sent` is the command that the
   // client has just sent: either the denied command itself, or the EXEC of its transaction.
   void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
@@ -142,7 +140,7 @@ class CommandRecorder {
 
  private:
   static void OnScriptCommand(const commands::ScriptCommand& nested);
-  Step AnswerRejected(Batch& batch, Request& request, std::string_view error);
+  void AnswerRejected(Batch& batch, Request& request, std::string_view error);
   void AuditRejected(const Batch& batch, const Request& request, std::string_view error) const;
   void AddToAclLog(const SessionState& session, const commands::Command& command,
                    const acl::Denied& denied, acl::AclContext context);

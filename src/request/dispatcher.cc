@@ -206,7 +206,7 @@ void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
 // CLIENT PAUSE does not hold a command that is already blocked, so that the command can still time
 // out. BlockingController::AwaitKeys keeps such a command from writing during the pause.
 bool Dispatcher::Holds(const Batch& batch) const {
-  return paused() && !batch.next_has_blocked() && !batch.pass.awaited_replicas &&
+  return paused() && !batch.next_has_blocked() && !batch.wait.awaited_replicas &&
          (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate());
 }
 

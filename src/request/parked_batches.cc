@@ -13,8 +13,8 @@ ParkedBatches::ParkedBatches(runtime::Runtime* runtime, Dispatcher* dispatcher)
   runtime_.OnStop(runtime::Phase::kBeforeDrain, [this] { EndAll(); });
 }
 
-void ParkedBatches::Add(Batch& batch) {
-  auto [event, deadline] = std::exchange(batch.parking, std::nullopt).value();
+void ParkedBatches::Add(Batch& batch, Event awaited) {
+  auto& [event, deadline] = awaited;
   if (!deadline) return event.OnReady([this, &batch](const Status&) { Resume(batch); });
 
   const SessionState& session = batch.session();

@@ -1,4 +1,4 @@
-// Holds the batches that wait for an event (Batch::Park), without a thread.
+// Holds the batches that wait for an event (request::Event), without a thread.
 #pragma once
 
 #include <cstdint>
@@ -17,8 +17,8 @@ class ParkedBatches {
   // The arguments must outlive this object.
   ParkedBatches(runtime::Runtime* runtime, Dispatcher* dispatcher);
 
-  // Takes ownership of a batch whose request has returned Step::kPark.
-  void Add(Batch& batch) KIWI_EXCLUDES(mu_);
+  // Takes ownership of the batch, and resumes it after `event`.
+  void Add(Batch& batch, Event event) KIWI_EXCLUDES(mu_);
   // Ends the client's wait, if it is parked with a deadline. Call this after marking the client as
   // closed or unblocked, or repeatedly once its input has ended.
   void Interrupt(uint64_t client_id) { End(client_id, kAnyWait); }

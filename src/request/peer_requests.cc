@@ -10,8 +10,8 @@
 #include "commands/core/args.h"
 #include "commands/core/once_call.h"
 #include "request/admission.h"
-#include "request/command_recorder.h"
 #include "request/errors.h"
+#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -35,8 +35,11 @@ uint64_t RedirectIdOf(commands::Args args) {
 }  // namespace
 
 std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
-  if (request.looked_up)
-    return batch.finish_lookup ? std::exchange(batch.finish_lookup, nullptr)() : std::nullopt;
+  if (request.looked_up) {
+    if (!batch.finish_lookup) return std::nullopt;
+    if (CurrentLoop() != nullptr) return Step::kMoveToWorker;  // The replies may be large.
+    return std::exchange(batch.finish_lookup, nullptr)();
+  }
   const commands::Args args = batch.ArgsOf(request);
   switch (request.command->spec->special) {
     case Special::kEvalSha:
@@ -55,12 +58,11 @@ std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
   }
 }
 
-Step PeerLookups::AwaitRound(Batch& batch, Request& request, runtime::Future<Status> ended,
-                             std::function<std::optional<Step>()> finish) {
+Event PeerLookups::BeginRound(Batch& batch, Request& request, runtime::Future<Status> ended,
+                              std::function<std::optional<Step>()> finish) {
   request.looked_up = true;
   batch.finish_lookup = std::move(finish);
-  batch.pass.needs_worker = true;  // The replies may be large.
-  return batch.Park(std::move(ended));
+  return {std::move(ended)};
 }
 
 std::optional<Step> PeerLookups::LookUpScripts(Batch& batch, Request& request,
@@ -78,11 +80,17 @@ std::optional<Step> PeerLookups::LookUpScripts(Batch& batch, Request& request,
   if (missing.empty()) return std::nullopt;
   // Catch up first. The script may be in the log, and an earlier flush must not remove the copy.
   if (const std::optional<Step> step = admission_.AdmitRead(batch, request)) return step;
-  if (batch.has_pending_writes()) return Step::kEndPass;
   std::ranges::sort(missing);
   missing.erase(std::unique(missing.begin(), missing.end()), missing.end());
+  return batch.Await([this, &batch, &request, missing = std::move(missing)] {
+    return AskForScripts(batch, request, missing);
+  });
+}
+
+Event PeerLookups::AskForScripts(Batch& batch, Request& request,
+                                 const std::vector<std::string>& missing) {
   const peers::Round<FoundScripts> round = peers_.CallAll(kFindScripts, missing);
-  return AwaitRound(batch, request, round.ended, [this, outcome = round.outcome] {
+  return BeginRound(batch, request, round.ended, [this, outcome = round.outcome] {
     for (const auto& [node, reply] : outcome->replies) {
       keyspace::ScriptStore::State found;
       if (!keyspace::ScriptStore::Decode(reply.scripts, &found).ok()) continue;
@@ -96,21 +104,22 @@ std::optional<Step> PeerLookups::LookUpScripts(Batch& batch, Request& request,
 std::optional<Step> PeerLookups::LookUpTarget(Batch& batch, Request& request) {
   const uint64_t id = RedirectIdOf(batch.ArgsOf(request));
   if (id == 0 || clients_.Issued(id)) return std::nullopt;
-  if (batch.has_pending_writes()) return Step::kEndPass;
+  return batch.Await([this, &batch, &request, id] { return AskForTarget(batch, request, id); });
+}
+
+Event PeerLookups::AskForTarget(Batch& batch, Request& request, uint64_t id) {
   const peers::Round<ClientCount> round = peers_.CallAll(kFindRedirectTarget, id);
-  const auto finish = [this, &batch, &request, id,
-                       outcome = round.outcome]() -> std::optional<Step> {
+  const auto finish = [&batch, id, outcome = round.outcome]() -> std::optional<Step> {
     pubsub::RedirectTarget target;
     for (const auto& [node, reply] : outcome->replies) {
       if (reply.count != 0) target = {.id = id, .node = node};
     }
     batch.session().tracking().NoteLocated(target);
     if (target.id != 0 || outcome->silent.empty()) return std::nullopt;
-    return recorder_.Reject(batch, request,
-                            std::string(kNoRedirectTargetError) + ", or belongs to " +
-                                outcome->NameSilent() + ", which did not answer");
+    return batch.Reject(std::string(kNoRedirectTargetError) + ", or belongs to " +
+                        outcome->NameSilent() + ", which did not answer");
   };
-  return AwaitRound(batch, request, round.ended, finish);
+  return BeginRound(batch, request, round.ended, finish);
 }
 
 }  // namespace kiwi::request

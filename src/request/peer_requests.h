@@ -24,7 +24,6 @@
 namespace kiwi::request {
 
 class Admission;
-class CommandRecorder;
 
 // A reply is conclusive if only its node can have the clients that the request names.
 struct ClientLines {
@@ -71,13 +70,8 @@ class PeerLookups {
  public:
   // The collaborators must outlive every call.
   PeerLookups(peers::PeerCalls* peers, keyspace::ScriptStore* scripts,
-              const connection::ClientRegistry* clients, Admission* admission,
-              CommandRecorder* recorder)
-      : peers_(*peers),
-        scripts_(*scripts),
-        clients_(*clients),
-        admission_(*admission),
-        recorder_(*recorder) {}
+              const connection::ClientRegistry* clients, Admission* admission)
+      : peers_(*peers), scripts_(*scripts), clients_(*clients), admission_(*admission) {}
 
   // Returns nullopt if the admitted request can run or be queued now.
   std::optional<Step> Await(Batch& batch, Request& request) {
@@ -92,15 +86,16 @@ class PeerLookups {
   std::optional<Step> LookUp(Batch& batch, Request& request);
   std::optional<Step> LookUpScripts(Batch& batch, Request& request, commands::Args shas);
   std::optional<Step> LookUpTarget(Batch& batch, Request& request);
-  // Lets the batch wait for `ended`. Before the request runs again, `finish` uses the replies.
-  static Step AwaitRound(Batch& batch, Request& request, runtime::Future<Status> ended,
-                         std::function<std::optional<Step>()> finish);
+  Event AskForScripts(Batch& batch, Request& request, const std::vector<std::string>& missing);
+  Event AskForTarget(Batch& batch, Request& request, uint64_t id);
+  // Returns `ended` as the event. Before the request runs again, `finish` uses the replies.
+  static Event BeginRound(Batch& batch, Request& request, runtime::Future<Status> ended,
+                          std::function<std::optional<Step>()> finish);
 
   peers::PeerCalls& peers_;
   keyspace::ScriptStore& scripts_;
   const connection::ClientRegistry& clients_;
   Admission& admission_;
-  CommandRecorder& recorder_;
 };
 
 }  // namespace kiwi::request

@@ -63,10 +63,7 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
     // still depend on the connection's user, protocol and subscriptions. All commands that change
     // this state have the flag kNoScript.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
-    if (command.Is(commands::kReadOnly)) {
-      if (++batch.pass.attached_reads > kAttachedReadsMax) return Step::kEndPass;
-      return batch.LeaveToApplier(request, RequestState::kRead);
-    }
+    if (command.Is(commands::kReadOnly)) return Attach(batch, request);
   }
   if (!command.Is(commands::kReadOnly)) {
     const bool may_defer = command.Is(commands::Special::kSync) ||
@@ -76,9 +73,14 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
         request, [&](ReplyWriter& reply) { Run(batch, call, Now(nullptr), deferred, reply); });
   }
   if (!fast && CurrentLoop() != nullptr && (LoopIsLate() || !IsShort(batch, request))) {
-    return batch.MoveToWorker();
+    return Step::kMoveToWorker;
   }
   return AnswerRead(batch, request);
+}
+
+Step ReadPath::Attach(Batch& batch, Request& request) {
+  if (++batch.pass.reads.attached_reads_ > kAttachedReadsMax) return Step::kEndPass;
+  return batch.LeaveToApplier(request, RequestState::kRead);
 }
 
 Step ReadPath::AnswerRead(Batch& batch, Request& request) {
@@ -101,7 +103,7 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
     {
       const StripeLock lock(*keyspace_, StripesOfCall(call.command, call.args, call.key),
                             SharedModeFor(call), may_block);
-      if (!lock.held()) return batch.MoveToWorker();
+      if (!lock.held()) return Step::kMoveToWorker;
       if (SlotsChanged(batch)) return Step::kEndPass;
       const HoldingStripes holding;
       Attempt(batch.session(), call, Now(&due), &lookups,
@@ -120,15 +122,14 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
       return Step::kDone;
     }
     replies.resize(begin);
-    if (deferred.refused()) return batch.MoveToWorker();
+    if (deferred.refused()) return Step::kMoveToWorker;
     if (must_expire) return ExpireFirst(batch, request, due);
   }
 }
 
 Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
   const Call call = Call::Of(batch, request);
-  if (batch.detached->abandoned())
-    return recorder_->Reject(batch, request, "ERR the client has closed the connection");
+  if (batch.detached->abandoned()) return batch.Reject("ERR the client has closed the connection");
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
   CommandRecorder::Scope scope(recorder_, batch, call, replies);
@@ -140,7 +141,7 @@ Step ReadPath::AnswerDetached(Batch& batch, Request& request) {
   if (auto awaited = std::exchange(batch.detached->awaited, std::nullopt)) {
     // A blocked client is sent its push messages, which must not overtake earlier replies.
     batch.session().record->SetFlag(connection::ClientRecord::kBlocked, replies.empty());
-    return batch.Park(*std::move(awaited));
+    return batch.Await([future = *std::move(awaited)] { return Event{future}; });
   }
   if (MustExpireFirst(batch, request, due)) {
     replies.resize(begin);
@@ -156,11 +157,11 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   if (!MayBeNoOp(call.command, call.args) || batch.has_pending_writes() || batch.next_blocks()) {
     return std::nullopt;
   }
-  if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return std::nullopt;
+  if (!batch.pass.freshness.proven() && !node_->ReadAllowed()) return std::nullopt;
   // If any ACL user has changed since admission, log the write even if it is a no-op, so that its
   // raft::Guard rechecks the client's user.
   if (!batch.session().login.is_current()) return std::nullopt;
-  if (CurrentLoop() != nullptr && !IsShort(batch, request)) return batch.MoveToWorker();
+  if (CurrentLoop() != nullptr && !IsShort(batch, request)) return Step::kMoveToWorker;
 
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
@@ -205,7 +206,7 @@ bool ReadPath::WritesStaySmall(Batch& batch) const {
   const auto may_enlarge = [this](const QueuedCommands::Queued& queued) {
     return MayEnlarge(*queued.command, queued.Args(), queued.db);
   };
-  for (size_t& i = batch.pass.small_end; i < batch.pass.next; ++i) {
+  for (size_t& i = batch.pass.reads.small_end_; i < batch.pass.next; ++i) {
     const Request& request = batch.requests[i];
     if (request.state == RequestState::kWrite &&
         MayEnlarge(*request.command, batch.ArgsOf(request), request.db))
@@ -221,7 +222,8 @@ bool ReadPath::WritesStaySmall(Batch& batch) const {
 // runs there, so its work must be bounded.
 bool ReadPath::MayAttach(Batch& batch, const Call& call) const {
   const Command& command = call.command;
-  if (!command.Is(commands::kReadOnly) || ++batch.pass.small_calls > kSmallCallsMax) return false;
+  if (!command.Is(commands::kReadOnly) || ++batch.pass.reads.small_calls_ > kSmallCallsMax)
+    return false;
   // A deferred scan of the keyspace would see the later writes of its pipeline.
   if (ScansKeyspace(command)) return false;
   // The work of these reads follows the size of their reply, and they defer a large reply.
@@ -237,7 +239,7 @@ bool ReadPath::MayAttach(Batch& batch, const Call& call) const {
 bool ReadPath::IsShort(Batch& batch, const Request& request) const {
   const Args args = batch.ArgsOf(request);
   return IsFast(*request.command, args) ||
-         (++batch.pass.small_calls <= kSmallCallsMax &&
+         (++batch.pass.reads.small_calls_ <= kSmallCallsMax &&
           NamesSmallValues(*keyspace_, *request.command, args, request.db, Now(nullptr)));
 }
 

@@ -41,6 +41,8 @@ class ReadPath {
   // Runs an admitted request. If the pass has pending writes, the request may instead be left to
   // the applier, which runs it right after those writes.
   Step Execute(Batch& batch, Request& request);
+  // Leaves a read to the applier, unless the pass has too many such reads.
+  static Step Attach(Batch& batch, Request& request);
   // Returns false if a pending write of the pass may create a large value, or change scripts or
   // functions.
   bool WritesStaySmall(Batch& batch) const;

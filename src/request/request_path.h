@@ -1,5 +1,5 @@
 // Owns and connects the stages that a request passes between its session and the log. The batch
-// runner drives a batch through them, and the applier uses them to answer this node's clients.
+// runner drives a batch through them. Each stage gets only the collaborators that it uses.
 #pragma once
 
 #include <functional>
@@ -68,11 +68,11 @@ struct RequestPath {
                   &breaker, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
         access(&keyspace, &node, &reads),
-        fetcher(&keyspace, &recorder),
+        fetcher(&keyspace),
         scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
-        lookups(&peers, &keyspace.scripts(), in.clients, &admission, &recorder),
+        lookups(&peers, &keyspace.scripts(), in.clients, &admission),
         parked(&node.runtime(), &dispatcher),
         blocking(&keyspace, &blocked, &node, &dispatcher, &reads, &recorder) {}
 

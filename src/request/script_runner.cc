@@ -8,8 +8,6 @@
 #include <vector>
 
 #include "base/check.h"
-#include "base/memory_account.h"
-#include "base/thresholds.h"
 #include "clients/pubsub/pubsub.h"
 #include "commands/core/renames.h"
 #include "commands/core/subscriber_table.h"
@@ -90,9 +88,9 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   }
   // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
   // turns out to write.
-  request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
-  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
-  if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
+  const bool full = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target, full)) return *step;
+  if (const std::optional<Step> step = AttemptAsRead(batch, request, target, full)) return *step;
   target.program->habits->writes.store(true, std::memory_order_relaxed);
   return Log(batch, request, target);
 }
@@ -101,12 +99,14 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
 // the script's last call was slow, or this one may be.
 Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& target) {
   if (target.program == nullptr || target.program->habits->slow.load(std::memory_order_relaxed) ||
-      !reads_->WritesStaySmall(batch) || ++batch.pass.attached_reads > kAttachedReadsMax) {
+      !reads_->WritesStaySmall(batch)) {
     return Step::kEndPass;
   }
-  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
-  batch.pass.slow = true;  // This call may be slow, and the applier cannot abandon it.
-  return batch.LeaveToApplier(request, RequestState::kRead);
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target, /*out_of_memory=*/false))
+    return *step;
+  const Step step = ReadPath::Attach(batch, request);
+  batch.MarkSlow(step == Step::kDone);  // The call may be slow, and the applier cannot abandon it.
+  return step;
 }
 
 void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& call,
@@ -115,7 +115,7 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
   ScriptRun run{.target = target,
                 .held = keyspace::StripeSet::All(),
                 .budget = keyspace::kApplyLimitMax,
-                .admission = AdmissionOf(batch, request)};
+                .admission = AdmissionOf(batch, request, /*out_of_memory=*/false)};
   const size_t begin = reply.buffer().size();
   CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
   ReadPath::Lookups lookups;
@@ -132,15 +132,14 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
 // Rejects a script whose declared flags forbid it to run now, and otherwise returns nullopt.
 // Scripts without a shebang line declare nothing, so they fail only when they write.
 std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
-                                             const ScriptTarget& target) {
+                                             const ScriptTarget& target, bool out_of_memory) {
   if (admission_->cluster_enabled() && (target.flags & lua::kNoCluster) != 0) {
-    return recorder_->Reject(batch, request,
-                             "ERR Can not run script on cluster, 'no-cluster' flag is set.");
+    return batch.Reject("ERR Can not run script on cluster, 'no-cluster' flag is set.");
   }
   if (!DeclaresWrites(target)) return std::nullopt;
   if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
-  if (request.out_of_memory && (target.flags & lua::kAllowOom) == 0) {
-    return recorder_->Reject(batch, request, kOutOfMemoryError);
+  if (out_of_memory && (target.flags & lua::kAllowOom) == 0) {
+    return batch.Reject(kOutOfMemoryError);
   }
   return std::nullopt;
 }
@@ -156,7 +155,7 @@ std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
 // Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go
 // through the log.
 std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
-                                                const ScriptTarget& target) {
+                                                const ScriptTarget& target, bool out_of_memory) {
   const Call call = Call::Of(batch, request);
   KIWI_DCHECK(!batch.has_pending_writes(), "the reply would overtake those of earlier writes");
   const MayBlock may_block = ThreadMayBlock();
@@ -164,7 +163,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
   if (target.program != nullptr) {
     const keyspace::ProgramHabits& habits = *target.program->habits;
     if (may_block == MayBlock::kNo && habits.slow.load(std::memory_order_relaxed))
-      return batch.MoveToWorker();
+      return Step::kMoveToWorker;
     if (habits.other_keys.load(std::memory_order_relaxed)) stripes.AddAll();
   }
   std::string& replies = batch.outcome.replies;
@@ -177,11 +176,11 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
                   .held = stripes,
                   .budget = may_block == MayBlock::kNo ? commands::kQuickScriptWork
                                                        : keyspace::kApplyLimitMax,
-                  .admission = AdmissionOf(batch, request)};
+                  .admission = AdmissionOf(batch, request, out_of_memory)};
     ReadPath::Lookups lookups;
     {
       const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
-      if (!lock.held()) return batch.MoveToWorker();
+      if (!lock.held()) return Step::kMoveToWorker;
       const HoldingStripes holding;
       resp::ReplyWriter reply = batch.outcome.WriterFor(request);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
@@ -207,7 +206,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       case ScriptRun::End::kWrites:
         return std::nullopt;
       case ScriptRun::End::kSlow:
-        return batch.MoveToWorker();
+        return Step::kMoveToWorker;
       case ScriptRun::End::kOtherKeys:
         target.program->habits->other_keys.store(true, std::memory_order_relaxed);
         stripes.AddAll();
@@ -215,8 +214,9 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
   }
 }
 
-ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& request) const {
-  return {.out_of_memory = request.out_of_memory,
+ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& request,
+                                          bool out_of_memory) const {
+  return {.out_of_memory = out_of_memory,
           .cluster_mode = admission_->cluster_enabled(),
           .allow_all = commands::ScriptHost::AllowsAll(),
           .write_error = admission_->WriteError(batch.session(), request),
@@ -225,7 +225,7 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& req
 
 // Sets *receivers for ScriptAdmission, unless nobody subscribes. The request has `calls` scripts.
 // Returns a step if the request must wait or has been rejected.
-std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request, Args args,
+std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, const Request& request, Args args,
                                                  const ScriptTarget& target, size_t calls,
                                                  std::string* receivers) {
   constexpr size_t kDeltaBytes = 16 << 10;
@@ -236,37 +236,19 @@ std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, Request& request,
   if (names_publish || !ShowsItsCommands(target)) {
     // After a burst of subscriptions, calls wait for one refresh instead of each logging the burst.
     // The limit rises with each wait, so that lasting changes cannot starve a call.
-    const size_t waits = request.refresh_waits;
+    const size_t waits = request.retries;
     delta = pubsub_->channels().subscriber_table().EncodeDelta(
         keyspace_->records(), node_->id(),
-        waits == UINT8_MAX ? SIZE_MAX : kDeltaBytes * (1 + waits) / calls);
+        waits >= UINT8_MAX ? SIZE_MAX : kDeltaBytes * (1 + waits) / calls);
     if (delta) delta_bytes_ += delta->size();
     if (!delta || delta_bytes_ > kBytesPerRefresh) RefreshSubscribers();
-    if (!delta) {
-      if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
-      ++request.refresh_waits;
-      memory_->Release(batch);
-      return batch.Park(runtime::Future<Status>(), node_->runtime().After(5ms));
-    }
+    if (!delta) return batch.RetryAfter(5ms);
     if (delta->empty()) return std::nullopt;
-    if (const std::optional<Step> step = ReserveDelta(batch, request, delta->size())) return step;
+    if (const std::optional<Step> step = MemoryLimiter::ReserveLogged(batch, delta->size()))
+      return step;
   }
   *receivers = commands::ReceiverCounts::Encode(
       *pubsub_, names_publish ? commands::ScriptInputs(args) : Args(), *delta);
-  return std::nullopt;
-}
-
-// Returns a step if the memory for a logged delta of `bytes` is not available.
-std::optional<Step> ScriptRunner::ReserveDelta(Batch& batch, Request& request, size_t bytes) {
-  constexpr uint64_t kCopies = 3;  // In the batch, the record and the entry.
-  constexpr size_t kUnreservedBytes = 1 << 10;
-  if (bytes <= kUnreservedBytes) return std::nullopt;
-  Pass::Room& room = batch.pass.room;
-  if (!room.held.TryResize(room.estimated + kCopies * bytes)) {
-    return batch.has_pending_writes() ? Step::kEndPass
-                                      : recorder_->Reject(batch, request, memory::kNoRoomError);
-  }
-  room.estimated = room.held.bytes();
   return std::nullopt;
 }
 
@@ -289,8 +271,9 @@ void ScriptRunner::RefreshSubscribers() {
 // the batch.
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
                                                        Args args, const ScriptTarget& target,
-                                                       std::string_view receivers) const {
-  ScriptAdmission admission = AdmissionOf(batch, request);
+                                                       std::string_view receivers,
+                                                       bool out_of_memory) const {
+  ScriptAdmission admission = AdmissionOf(batch, request, out_of_memory);
   admission.receivers = receivers;
   if (memory_->LogsHeadroom()) {
     admission.headroom = commands::Headroom::Measure(keyspace_->records(), target.program.get());
@@ -302,38 +285,40 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
 }
 
 Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& target) {
-  if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
-  if (request.lacks_room) return recorder_->Reject(batch, request, memory::kNoRoomError);
-  if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target)) return *step;
+  const MemoryVerdict memory = memory_->Reserve(batch, request);
+  if (const std::optional<Step> step = memory.StepFor(batch, /*deny_oom=*/false)) return *step;
+  if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target, memory.refused()))
+    return *step;
   return batch.LogWrite(request);
 }
 
 std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, Args args) {
   const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
-  return Prepare(batch, request, args, target);
+  return Prepare(batch, request, args, target, /*out_of_memory=*/false);
 }
 
 // Sets `request.logged_args` to the logged form of `args` and returns nullopt. Returns a step
 // instead if the request must wait or has been rejected.
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
-                                          const ScriptTarget& target) {
-  if (std::optional<Step> step = AdmitFlags(batch, request, target)) return step;
+                                          const ScriptTarget& target, bool out_of_memory) {
+  if (std::optional<Step> step = AdmitFlags(batch, request, target, out_of_memory)) return step;
   std::string receivers;
   if (std::optional<Step> step =
           CountReceivers(batch, request, args, target, /*calls=*/1, &receivers))
     return step;
-  std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target, receivers);
+  std::vector<std::string_view> logged =
+      LoggedArgs(batch, request, args, target, receivers, out_of_memory);
   if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
     return step;
   request.logged_args = std::move(logged);
   memory_->Expect(batch, ExtraBytes(target));
   if (target.program != nullptr)
-    batch.pass.slow |= target.program->habits->slow.load(std::memory_order_relaxed);
+    batch.MarkSlow(target.program->habits->slow.load(std::memory_order_relaxed));
   return std::nullopt;
 }
 
-std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
+std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec, bool out_of_memory) {
   // An EVAL may define a new script that a later EVALSHA of the same transaction calls.
   std::unordered_map<std::string_view, ScriptTarget> new_scripts;
   QueuedCommands& queue = batch.session().multi.queue;
@@ -358,16 +343,17 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     } else if (target.script != nullptr && !target.replicated) {
       new_scripts.try_emplace(target.name, target);
     }
-    if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
+    if (const std::optional<Step> step = AdmitFlags(batch, exec, target, out_of_memory))
+      return step;
     // Reject the whole transaction now. If this script ran out of memory after an earlier write,
     // the transaction would be left half done.
-    if (exec.out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
-      return recorder_->Reject(batch, exec, kOutOfMemoryError);
+    if (out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
+      return batch.Reject(kOutOfMemoryError);
     }
     std::string receivers;
     if (const auto step = CountReceivers(batch, exec, args, target, calls, &receivers)) return step;
     memory_->Expect(batch, ExtraBytes(target));
-    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target, receivers));
+    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target, receivers, out_of_memory));
     logged_bytes += queued.logged_args[1].size();
     if (const std::optional<Step> step = admission_->AdmitSize(batch, exec, logged_bytes))
       return step;

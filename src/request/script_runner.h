@@ -55,9 +55,9 @@ class ScriptRunner {
   // refusing writes. Otherwise returns nullopt.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Computes the logged form of the scripts that `exec` will run. The caller
-  // must first reserve the transaction's memory. Returns a step if EXEC must wait or has been
-  // rejected.
-  std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
+  // must first try to reserve the transaction's memory, and passes whether that has failed. Returns
+  // a step if EXEC must wait or be rejected.
+  std::optional<Step> PrepareQueued(Batch& batch, Request& exec, bool out_of_memory);
   // For a request that wraps the script call `args`, sets `request.logged_args` to the logged form
   // of that call. The caller must first reserve the request's memory. Returns a step if the request
   // must wait or has been rejected.
@@ -68,22 +68,22 @@ class ScriptRunner {
  private:
   Step Attach(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> AdmitFlags(Batch& batch, Request& request,
-                                 const commands::ScriptTarget& target);
+                                 const commands::ScriptTarget& target, bool out_of_memory);
   std::optional<Step> AttemptAsRead(Batch& batch, Request& request,
-                                    const commands::ScriptTarget& target);
+                                    const commands::ScriptTarget& target, bool out_of_memory);
   Step Log(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> Prepare(Batch& batch, Request& request, commands::Args args,
-                              const commands::ScriptTarget& target);
-  commands::ScriptAdmission AdmissionOf(const Batch& batch, const Request& request) const;
-  std::optional<Step> CountReceivers(Batch& batch, Request& request, commands::Args args,
+                              const commands::ScriptTarget& target, bool out_of_memory);
+  commands::ScriptAdmission AdmissionOf(const Batch& batch, const Request& request,
+                                        bool out_of_memory) const;
+  std::optional<Step> CountReceivers(Batch& batch, const Request& request, commands::Args args,
                                      const commands::ScriptTarget& target, size_t calls,
                                      std::string* receivers);
-  std::optional<Step> ReserveDelta(Batch& batch, Request& request, size_t bytes);
   void RefreshSubscribers();
   std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
                                            commands::Args args,
                                            const commands::ScriptTarget& target,
-                                           std::string_view receivers) const;
+                                           std::string_view receivers, bool out_of_memory) const;
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;

@@ -189,7 +189,7 @@ void Session::BeginPass(int64_t now_ns) {
   batch_.submission = {
       .since_ns = now_ns,
       .timed = (batch_.needs_worker() || tracer_.picked()) && !batch_.outcome.deferred.pending(),
-      .judged = executes && !batch_.requests.own_pace() && !batch_.pass.met_handover &&
+      .judged = executes && !batch_.requests.own_pace() && !batch_.pass.handover.met &&
                 path_.breaker.enabled()};
   batch_.outcome.end = BatchEnd::kDone;
   if (!batch_.submission.judged) return;

@@ -67,7 +67,8 @@ ReadKind KindOfReads(const Batch& batch) {
     case commands::ReadLevel::kAny:
       return ReadKind::kAny;
   }
-  return batch.pass.read_grant == ReadGrant::kQuorum ? ReadKind::kReadIndex : ReadKind::kLease;
+  return batch.pass.freshness.grant() == ReadGrant::kQuorum ? ReadKind::kReadIndex
+                                                            : ReadKind::kLease;
 }
 
 }  // namespace
@@ -183,7 +184,7 @@ void BatchTracer::RecordStages(const StageDurations& stages) {
   }
   StageBlock& block = stages_.Local();
   block.Record(batch_.priority(), stages, std::span(counts).first(used));
-  const bool granted = batch_.pass.read_grant != ReadGrant::kNone;
+  const bool granted = batch_.pass.freshness.grant() != ReadGrant::kNone;
   if (reads && granted && batch_.outcome.times.log.proposed == 0)
     block.RecordReads(KindOfReads(batch_), stages);
 }

@@ -17,7 +17,6 @@
 #include "request/admission.h"
 #include "request/apply_watch.h"
 #include "request/command_kind.h"
-#include "request/errors.h"
 #include "request/thread_state.h"
 #include "request/transaction_steps.h"
 
@@ -109,8 +108,7 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
-    if (!session.ReserveFor(*request.command, args))
-      return recorder_->Reject(batch, request, memory::kNoRoomError);
+    if (!session.ReserveFor(*request.command, args)) return batch.Reject(memory::kNoRoomError);
     // In a sharded cluster, a transaction cannot change settings, because the change would have to
     // reach all shards.
     const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
@@ -132,11 +130,11 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   }
 
   if (!session.ReserveFor(*request.command, batch.ArgsOf(request)))
-    return recorder_->Reject(batch, request, memory::kNoRoomError);
+    return batch.Reject(memory::kNoRoomError);
 
   // Wait until the entry with the client's last write is fully applied, or EXEC could mistake that
   // write for a later change.
-  if (node_->applied_index() < session.last_write() && !batch.pass.reads_refused)
+  if (node_->applied_index() < session.last_write() && !batch.pass.freshness.refused())
     return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
   std::vector<keyspace::KeyWatch> watches;
@@ -144,7 +142,7 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
     keyspace::StripeSet stripes;
     stripes.AddKey(key);
     const StripeLock lock(*keyspace_, stripes, LockMode::kSharedBriefly, ThreadMayBlock());
-    if (!lock.held()) return batch.MoveToWorker();
+    if (!lock.held()) return Step::kMoveToWorker;
     if (reads_->SlotsChanged(batch)) return Step::kEndPass;
     watches.emplace_back(keyspace::Db(*keyspace_, request.db, reads_->Now(&due)), key);
   }
@@ -158,33 +156,29 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
   QueuedCommands& queue = session.multi.queue;
   if (Contains(queue, commands::Special::kPublish) &&
       (queue.has_write() || admission_->LogsMessages(batch))) {
-    if (const std::optional<Step> step = admission_->AdmitMessage(batch, request)) return *step;
+    if (const std::optional<Step> step = admission_->AdmitMessage(batch)) return *step;
     queue.LogMessages();
   }
   const bool attaches = !queue.has_write() && batch.has_pending_writes();
   // Move a slow transaction to a worker if this thread must not block, or if the transaction is
   // read-only and would otherwise run in the applier and delay it.
   if (session.multi.slow() && (ThreadMayBlock() == MayBlock::kNo || attaches)) {
-    return batch.MoveToWorker();
+    return Step::kMoveToWorker;
   }
   queue.ResolveDatabases(request.db, keyspace_->databases());
   if (!queue.has_write() && !attaches) return RunReadOnly(batch, request);
 
   // The record names the last entry that is wholly applied. If the entry in progress has overrun
   // the ring of changes, the record would abort for writes whose replies may have left long ago.
-  if (!session.multi.watches.empty() && !batch.pass.reads_refused &&
+  if (!session.multi.watches.empty() && !batch.pass.freshness.refused() &&
       keyspace::HasForgottenChanges(*keyspace_, node_->applied_index())) {
-    return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+    return Step::kAwaitRead;
   }
-  if (std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory)) {
-    if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
-  } else if (const std::optional<Step> step = memory_->ReserveRoom(batch, request)) {
-    return *step;
-  }
-  if (request.lacks_room) return recorder_->Reject(batch, request, memory::kNoRoomError);
-  if (request.out_of_memory && queue.has_deny_oom())
-    return recorder_->Reject(batch, request, kOutOfMemoryError);
-  if (const std::optional<Step> step = scripts_->PrepareQueued(batch, request)) return *step;
+  const bool grows = std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory);
+  const MemoryVerdict memory =
+      grows ? memory_->Reserve(batch, request) : memory_->ReserveExempt(batch, request);
+  if (const std::optional<Step> step = memory.StepFor(batch, queue.has_deny_oom())) return *step;
+  if (const auto step = scripts_->PrepareQueued(batch, request, memory.refused())) return *step;
   return Log(batch, request);
 }
 
@@ -198,7 +192,7 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
   const StripeLock lock(*keyspace_, queued.Stripes(),
                         queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
                         ThreadMayBlock());
-  if (!lock.held()) return batch.MoveToWorker();
+  if (!lock.held()) return Step::kMoveToWorker;
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
   // Look for expired keys before running any command. If there are some, EXEC starts over once they
@@ -221,12 +215,12 @@ Step TransactionRunner::Log(Batch& batch, Request& request) {
   }
   if (request.transaction->queue.has_write()) request.transaction->unchanged_at = applied;
   request.transaction->AppendRecord(batch.NextRecord(request.transaction->Stripes()));
-  batch.pass.slow |= request.transaction->slow();
+  batch.MarkSlow(request.transaction->slow());
   batch.LeaveToApplier(request, RequestState::kExec);
   // Later requests must see a change of the session, which happens only in the applier.
   const bool changes_session = std::ranges::any_of(
       request.transaction->queue.commands(), ChangesSession, &QueuedCommands::Queued::command);
-  return changes_session ? batch.EndPassAfterRequest() : Step::kDone;
+  return changes_session ? Step::kLastOfPass : Step::kDone;
 }
 
 void TransactionRunner::LogAgain(Batch& batch, Request& exec) {

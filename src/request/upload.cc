@@ -219,8 +219,7 @@ bool Upload::TakeNext(Piece* piece) {
   }
   const uint64_t size = args_.arguments[argument_].bytes.size();
   const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
-  const uint64_t growth = next_ == 0 ? batch_.pass.reservation.growth : 0;
-  batch_.pass.reservation.growth -= growth;
+  const uint64_t growth = next_ == 0 ? batch_.pass.memory.TakeGrowth() : 0;
   *piece = {
       .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
   return true;
@@ -263,8 +262,9 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
   const uint64_t held = result->count;
   if (held > held_) {
     if (held_ == 0) {
+      // An argument whose upload has begun counts toward the keyspace's memory.
       for (size_t i = piece.argument; i < args_.arguments.size(); ++i)
-        ReleaseMemory(args_.arguments[i].bytes.size());
+        budget_.Return(batch_.pass.memory.Shrink(args_.arguments[i].bytes.size()));
     }
     held_ = held;
     GiveBackInput();
@@ -278,15 +278,6 @@ void Upload::NoteReply(const Piece& piece, const WriteResult& result) {
 bool Upload::Repeat() {
   if (!repeats_ && repeats_left_-- == 0) return false;
   return repeats_ = true;
-}
-
-// Releases the memory reservation for an argument whose upload has begun, because it now counts
-// toward the keyspace's memory usage.
-void Upload::ReleaseMemory(uint64_t bytes) {
-  Pass::Reservation& reservation = batch_.pass.reservation;
-  bytes = std::min(bytes, reservation.taken);
-  reservation.taken -= bytes;
-  budget_.Return(bytes);
 }
 
 // Frees the already uploaded pages of the client's input buffer. The argument's first page is kept,

@@ -88,7 +88,6 @@ class Upload {
   void OnReply(const Piece& piece, const WriteResult& result) KIWI_EXCLUDES(mu_);
   void NoteReply(const Piece& piece, const WriteResult& result) KIWI_REQUIRES(mu_);
   bool Repeat() KIWI_REQUIRES(mu_);  // Schedules a retry. Returns false if no retries are left.
-  void ReleaseMemory(uint64_t bytes) KIWI_REQUIRES(mu_);
   void GiveBackInput() KIWI_REQUIRES(mu_);
   void Finish();
 

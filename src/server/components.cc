@@ -106,6 +106,9 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .on_slow = [this](const auto&... call) { monitoring.slow_calls.Record(call...); },
             .near_memory_limit = [this] { reclaimer.Wake(); },
             .settings_write_of = membership::SettingsWriteOf}),
+      batch_applier({engine->applier(), engine->keyspace(), engine->node().runtime(), pubsub,
+                     request::BatchRunner(&path), blocked, path.blocking, path.memory, path.reads,
+                     path.scripts, path.transactions, path.recorder}),
       sentinel(options.sentinel.port, options.sentinel.tls_port, options.sentinel.password, &audit,
                [this] { return membership.roster.Describe(); }),
       acceptor(&registry, &backups.fetches, &sentinel, options.tls.get(), clock,
@@ -229,11 +232,11 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
     path.blocked.OnSlotsChanged(before, engine->keyspace().slots());
   });
-  engine->applier().Connect(
-      &path, [this](raft::RecordPosition position, std::string_view name, std::string_view bytes) {
-        audit.AddPoisonSkip(position.ToString(), name);
-        engine->disk().SavePoisonRecord(bytes);
-      });
+  engine->applier().Connect(&batch_applier, [this](raft::RecordPosition position,
+                                                   std::string_view name, std::string_view bytes) {
+    audit.AddPoisonSkip(position.ToString(), name);
+    engine->disk().SavePoisonRecord(bytes);
+  });
 }
 
 membership::LocalNode Components::local_node() {

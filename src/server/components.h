@@ -25,6 +25,7 @@
 #include "monitoring/services.h"
 #include "net/loop_pool.h"
 #include "request/admission.h"
+#include "request/batch_applier.h"
 #include "request/breaker.h"
 #include "request/dispatcher.h"
 #include "request/loop_driver.h"
@@ -118,6 +119,7 @@ struct Components {
   pubsub::KeyspaceEvents keyspace_events;
   memory::Pressure pressure;
   request::RequestPath path;
+  request::BatchApplier batch_applier;
   sentinel::SentinelService sentinel;
   Acceptor acceptor;
   PoolAutoscaler autoscaler;

@@ -17,6 +17,7 @@
 #include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_kind.h"
+#include "request/errors.h"
 #include "request/memory/write_estimate.h"
 #include "request/once.h"
 #include "request/thread_state.h"
@@ -332,13 +333,14 @@ constexpr uint64_t kReservationBytesMin = 4096;
 // maxmemory by more than this many bytes, and also by more than maxmemory itself.
 constexpr uint64_t kBoundSlackBytesMin = 256 << 20;
 
-uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
+using Refusal = MemoryVerdict::Refusal;
 
 // A pass takes this much without asking the account, so small writes never wait for large ones.
 constexpr uint64_t kUnreservedBytesMax = 256 << 10;
 // A write that MayExpand brings the next sample of the pressure forward like this much input.
 constexpr uint64_t kExpansionInputBytes = 2 << 10;
-constexpr auto kRoomWait = std::chrono::milliseconds(5);
+constexpr runtime::Duration kRoomWait = 5ms;
+constexpr runtime::Duration kPressureWait = 20ms;
 constexpr uint16_t kRoomWaitsMax = 1000;
 
 // Returns true for a write that only stores a few short arguments, which needs no estimate.
@@ -359,132 +361,144 @@ bool AwaitsOtherWrites(uint64_t bytes) {
          2 * (others + bytes) > account.Available();
 }
 
-// Returns true for RENAME, MOVE, SWAPDB and others that may give a value another name.
-bool MovesValues(const QueuedCommands::Queued& queued) {
-  const commands::CommandSpec& spec = *queued.command->spec;
-  return queued.is_write() && (spec.events.rule == commands::EventRule::kMoves ||
-                               queued.command->Is(commands::kAllStripes));
-}
-
-// Returns the size of the largest value stored under any key of the queued commands, looking in
-// every database.
-uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
-                      const keyspace::AccessContext& access) {
-  uint64_t largest = 0;
-  for (const QueuedCommands::Queued& queued : queue.commands()) {
-    if (!queued.is_write()) continue;
-    std::vector<int> positions;
-    commands::CommandTable::KeyPositions(*queued.command, queued.Args(), &positions);
-    for (int index = 0; index < keyspace.databases(); ++index) {
-      const keyspace::Db db(keyspace, index, access);
-      for (const int i : positions) {
-        const keyspace::Object* const object = db.FindNoTouch(queued.args[static_cast<size_t>(i)]);
-        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
-      }
-    }
-  }
-  return largest;
+// Calls `visit` for the request, or for each queued write if it is EXEC, until that returns false.
+bool ForEachWrite(const Batch& batch, const Request& request, const auto& visit) {
+  if (!request.is_exec()) return visit(*request.command, batch.ArgsOf(request), request.db);
+  return std::ranges::all_of(batch.session().multi.queue.commands(), [&](const auto& queued) {
+    return !queued.is_write() || visit(*queued.command, queued.Args(), queued.db);
+  });
 }
 
 }  // namespace
 
-std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
-  const Args args = batch.ArgsOf(request);
-  const uint64_t text_bytes = request.is_exec() ? batch.session().multi.bytes() : TextBytes(args);
-  request.out_of_memory = false;
-  using Verdict = memory::Pressure::Verdict;
-  const uint64_t weight = text_bytes + (MayExpand(*request.command) ? kExpansionInputBytes : 0);
-  if (const Verdict verdict = pressure_->Admit(weight); verdict != Verdict::kAdmit) [[unlikely]] {
-    if (const auto step = WaitOrRefuse(batch, request, /*waits=*/verdict == Verdict::kWait))
-      return step;
-  } else if (limit_bytes() != 0) {
-    if (const auto step = ReserveGrowth(batch, request)) return step;
-  }
-  if (IsPlainWrite(*request.command, args, text_bytes, *pressure_)) {
-    batch.pass.room.unapplied += text_bytes;
-    return std::nullopt;
-  }
-  if (request.out_of_memory && request.command->Is(commands::kDenyOom)) return std::nullopt;
-  return ReserveRoom(batch, request);
+std::string_view MemoryVerdict::error() const {
+  return refusal == Refusal::kNoRoom ? memory::kNoRoomError : kOutOfMemoryError;
 }
 
-std::optional<Step> MemoryLimiter::ReserveRoom(Batch& batch, Request& request) {
+MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
+  using Pressure = memory::Pressure::Verdict;
+  const Command& command = *request.command;
   const Args args = batch.ArgsOf(request);
-  if (IsPlainWrite(*request.command, args, TextBytes(args), *pressure_)) return std::nullopt;
-  request.lacks_room = false;
-  Pass::Room& room = batch.pass.room;
+  const uint64_t text_bytes = request.is_exec() ? batch.session().multi.bytes() : TextBytes(args);
+  const Pressure pressure =
+      pressure_->Admit(text_bytes + (MayExpand(command) ? kExpansionInputBytes : 0));
+  if (pressure == Pressure::kWait && MayRetry(batch)) [[unlikely]]
+    return {.wait = batch.RetryAfter(kPressureWait)};
+  MemoryVerdict verdict = {.refusal =
+                               pressure == Pressure::kAdmit ? Refusal::kNone : Refusal::kMaxmemory};
+  const bool limited = !verdict.refused() && limit_bytes() != 0;
+
+  if (IsPlainWrite(command, args, text_bytes, *pressure_)) {
+    if (limited) verdict = ReserveGrowth(batch, request, Growth().Add(command, args));
+    batch.pass.memory.unapplied_ += text_bytes;
+    return verdict;
+  }
+  const std::optional<WriteEstimate> estimate = Estimate(batch, request);
+  if (!estimate) return {.wait = Step::kMoveToWorker};
+  if (limited) verdict = ReserveGrowth(batch, request, estimate->growth());
+  if (verdict.wait || (verdict.refused() && command.Is(commands::kDenyOom))) return verdict;
+  const MemoryVerdict peak = ReservePeak(batch, request, *estimate);
+  return peak.wait || peak.refused() ? peak : verdict;
+}
+
+MemoryVerdict MemoryLimiter::ReserveExempt(Batch& batch, const Request& request) {
+  const Args args = batch.ArgsOf(request);
+  if (IsPlainWrite(*request.command, args, TextBytes(args), *pressure_)) return {};
+  const std::optional<WriteEstimate> estimate = Estimate(batch, request);
+  return estimate ? ReservePeak(batch, request, *estimate)
+                  : MemoryVerdict{.wait = Step::kMoveToWorker};
+}
+
+std::optional<Step> MemoryLimiter::ReserveLogged(Batch& batch, size_t bytes) {
+  constexpr uint64_t kCopies = 3;  // In the batch, the record and the entry.
+  constexpr size_t kUnreservedBytes = 1 << 10;
+  if (bytes <= kUnreservedBytes) return std::nullopt;
+  PassMemory& reserved = batch.pass.memory;
+  if (!reserved.held_.TryResize(reserved.peak_ + kCopies * bytes))
+    return batch.has_pending_writes() ? Step::kEndPass : batch.Reject(memory::kNoRoomError);
+  reserved.peak_ = reserved.held_.bytes();
+  return std::nullopt;
+}
+
+bool MemoryLimiter::MayRetry(const Batch& batch) const {
+  return !*node_->runtime().stopping() && !batch.session().closed();
+}
+
+std::optional<WriteEstimate> MemoryLimiter::Estimate(const Batch& batch,
+                                                     const Request& request) const {
   // While the pressure is low, the free memory covers the expansions of a batch.
   const bool counts_expansion =
       pressure_->high() ||
       (request.is_exec() && batch.session().multi.queue.size() > kMaxBatchRequests);
-  WriteEstimate estimate(keyspace_, node_->ReadTime().now_ms, room.unapplied, counts_expansion);
-  const auto add = [&estimate](const QueuedCommands::Queued& queued) {
-    return !queued.is_write() || estimate.Add(*queued.command, queued.Args(), queued.db);
+  std::optional<WriteEstimate> estimate(std::in_place, keyspace_, node_->ReadTime().now_ms,
+                                        batch.pass.memory.unapplied_, counts_expansion);
+  const auto add = [&estimate](const Command& command, Args args, int db) {
+    return estimate->Add(command, args, db);
   };
-  if (request.is_exec() ? !std::ranges::all_of(batch.session().multi.queue.commands(), add)
-                        : !estimate.Add(*request.command, args, request.db)) {
-    if (!batch.has_pending_writes()) Release(batch);
-    return batch.MoveToWorker();
-  }
-  const uint64_t bytes = estimate.known_bytes() + estimate.possible_bytes();
-  const bool small = room.estimated + bytes <= kUnreservedBytesMax;
-  if (!small && request.room_waits < kRoomWaitsMax && AwaitsOtherWrites(bytes) &&
-      !*node_->runtime().stopping() && !batch.session().closed()) {
-    if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
-    ++request.room_waits;
-    Release(batch);
-    return batch.Park(runtime::Future<Status>(), node_->runtime().After(kRoomWait));
-  }
-  if (small || room.held.TryResize(room.estimated + bytes)) {
-    room.estimated += bytes;
-    room.unapplied = estimate.unapplied_bytes();
-    // Growth brings the next sample forward, even if the arguments are short.
-    const memory::Pressure::Verdict verdict = pressure_->Admit(estimate.known_bytes() / 4);
-    // XREADGROUP drains a queue, so it goes on after other writes have stopped, until the account
-    // is empty. Holding even a small share keeps the account's sample current.
-    if (verdict != memory::Pressure::Verdict::kAdmit && GrowsAboveMaxmemory(*request.command) &&
-        GrowthOf(*request.command, args, nullptr) != 0) {
-      room.held.Resize(room.estimated);
-      request.lacks_room = memory::Account::OfProcess().Capacity() == 0;
-    }
-    return std::nullopt;
-  }
-  if (batch.has_pending_writes()) return Step::kEndPass;
-  // A short script still runs, as it does above maxmemory, because it may only remove data.
-  request.out_of_memory = true;
-  request.lacks_room =
-      estimate.known_bytes() > kUnreservedBytesMax || request.command->Is(commands::kDenyOom);
-  return std::nullopt;
+  if (!ForEachWrite(batch, request, add)) estimate.reset();
+  return estimate;
 }
 
-// The part of Reserve that enforces maxmemory.
-std::optional<Step> MemoryLimiter::ReserveGrowth(Batch& batch, Request& request) {
+// The part of Reserve that draws on the node's account.
+MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
+                                         const WriteEstimate& estimate) {
+  const Command& command = *request.command;
+  PassMemory& reserved = batch.pass.memory;
+  const uint64_t bytes = estimate.known_bytes() + estimate.possible_bytes();
+  const bool small = reserved.peak_ + bytes <= kUnreservedBytesMax;
+  if (!small && request.retries < kRoomWaitsMax && AwaitsOtherWrites(bytes) && MayRetry(batch))
+    return {.wait = batch.RetryAfter(kRoomWait)};
+  if (!small && !reserved.held_.TryResize(reserved.peak_ + bytes)) {
+    // The pass's earlier writes release their memory once they are applied.
+    if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
+    // A short script still runs, as it does above maxmemory, because it may only remove data.
+    const bool needed =
+        estimate.known_bytes() > kUnreservedBytesMax || command.Is(commands::kDenyOom);
+    return {.refusal = needed ? Refusal::kNoRoom : Refusal::kMaxmemory};
+  }
+  reserved.peak_ += bytes;
+  reserved.unapplied_ = estimate.unapplied_bytes();
+  // Growth brings the next sample forward, even if the arguments are short.
+  const memory::Pressure::Verdict pressure = pressure_->Admit(estimate.known_bytes() / 4);
+  // XREADGROUP drains a queue, so it goes on after other writes have stopped, until the account is
+  // empty. Holding even a small share keeps the account's sample current.
+  if (pressure != memory::Pressure::Verdict::kAdmit && GrowsAboveMaxmemory(command) &&
+      GrowthOf(command, batch.ArgsOf(request), nullptr) != 0) {
+    reserved.held_.Resize(reserved.peak_);
+    if (memory::Account::OfProcess().Capacity() == 0) return {.refusal = Refusal::kNoRoom};
+  }
+  return {};
+}
+
+// The part of Reserve that enforces maxmemory. `growth` follows from the arguments alone.
+MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request, Growth growth) {
   if (databases_.OverQuota() && GrowsProtected(batch, request)) [[unlikely]]
-    return WaitOrRefuse(batch, request, /*waits=*/false);
-  if (batch.pass.reservation.incomplete && batch.has_pending_writes()) return Step::kEndPass;
-  Growth growth = Estimate(batch, request, /*read_keys=*/false);
-  if (TryReserve(batch, growth)) return std::nullopt;
+    return {.refusal = Refusal::kMaxmemory};
+  const bool unknown_before = batch.pass.memory.budget_.incomplete && batch.has_pending_writes();
+  if (!unknown_before && TryReserve(batch, growth)) return {};
 
   // End the pass, so that its earlier writes are applied before this one is refused. They may
   // change this request's keys, or use less memory than they reserved.
-  if (batch.has_pending_writes()) return Step::kEndPass;
+  if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
   Release(batch);
   if (growth.depends_on_keys) {
     const Args args = batch.ArgsOf(request);
-    if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args))) {
-      return batch.MoveToWorker();
-    }
+    if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args)))
+      return {.wait = Step::kMoveToWorker};
     const keyspace::StripeLock lock(*keyspace_,
                                     request.is_exec()
                                         ? batch.session().multi.queue.Stripes()
                                         : commands::CommandTable::Stripes(*request.command, args),
                                     keyspace::LockMode::kShared, ThreadMayBlock());
-    if (!lock.held()) return batch.MoveToWorker();
-    growth = Estimate(batch, request, /*read_keys=*/true);
+    if (!lock.held()) return {.wait = Step::kMoveToWorker};
+    std::vector<EstimatedWrite> writes;
+    ForEachWrite(batch, request, [&writes](const Command& command, Args call, int db) {
+      writes.push_back({&command, {call.begin(), call.end()}, db});
+      return true;
+    });
+    growth.TightenByKeys(writes, *keyspace_, {.now_ms = node_->ReadTime().now_ms});
   }
-  if (TryReserve(batch, growth)) return std::nullopt;
-
-  return EvictOrWait(batch, request, growth);
+  return TryReserve(batch, growth) ? MemoryVerdict() : EvictOrWait(batch, growth);
 }
 
 bool MemoryLimiter::GrowsProtected(const Batch& batch, const Request& request) const {
@@ -492,86 +506,6 @@ bool MemoryLimiter::GrowsProtected(const Batch& batch, const Request& request) c
   return std::ranges::any_of(batch.session().multi.queue.commands(), [this](const auto& queued) {
     return queued.may_add_memory() && databases_.IsProtected(queued.db);
   });
-}
-
-// The path of Reserve under memory pressure, or above the quota.
-std::optional<Step> MemoryLimiter::WaitOrRefuse(Batch& batch, Request& request, bool waits) {
-  runtime::Runtime& runtime = node_->runtime();
-  request.out_of_memory = !waits || *runtime.stopping() || batch.session().closed();
-  if (request.out_of_memory) return std::nullopt;
-  if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
-  Release(batch);
-  return batch.Park(runtime::Future<Status>(), runtime.After(20ms));
-}
-
-// Estimates how much memory the request adds. If `read_keys` is true, the caller must hold the
-// keys' stripe locks. The current values then give a tighter bound, which is never kUnknownGrowth.
-MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request& request,
-                                              bool read_keys) const {
-  if (request.is_exec()) return EstimateQueue(batch.session().multi.queue, read_keys);
-  const Args args = batch.ArgsOf(request);
-  const uint64_t by_args = GrowthOf(*request.command, args, nullptr);
-  const uint64_t bytes = read_keys ? GrowthNow(*request.command, args, request.db) : by_args;
-  const bool depends_on_keys = request.command->spec->growth != nullptr;
-  return {.input_bytes = TextBytes(args),
-          .bytes_max = bytes,
-          .demanded_bytes = depends_on_keys && by_args != kUnknownGrowth ? bytes : 0,
-          .depends_on_keys = depends_on_keys};
-}
-
-// Estimates how much memory a transaction adds. None of its commands has run yet, so the keyspace
-// does not show what they will write. A command that copies values is therefore assumed to copy
-// everything that the earlier commands add, plus the largest value that the transaction copies or
-// moves.
-MemoryLimiter::Growth MemoryLimiter::EstimateQueue(const QueuedCommands& queue,
-                                                   bool read_keys) const {
-  const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
-  uint64_t largest_copy =
-      moves ? LargestValue(queue, *keyspace_, {.now_ms = node_->ReadTime().now_ms}) : 0;
-  std::map<std::pair<int, std::string_view>, uint64_t> growth_of_key;
-  uint64_t added = 0;
-  Growth total;
-  for (const QueuedCommands::Queued& queued : queue.commands()) {
-    if (!queued.may_add_memory()) continue;
-    const Command& command = *queued.command;
-    const std::vector<std::string_view> args = queued.Args();
-    total.input_bytes += TextBytes(args);
-    total.depends_on_keys |= command.spec->growth != nullptr;
-    uint64_t bytes = GrowthOf(command, args, nullptr);
-    if (bytes == kUnknownGrowth) {
-      largest_copy =
-          std::max(largest_copy, read_keys ? GrowthNow(command, args, queued.db) : bytes);
-      total.bytes_max = AddGrowth(total.bytes_max, AddGrowth(largest_copy, added));
-      continue;
-    }
-    uint64_t new_bytes = bytes;
-    if (read_keys && !moves && command.spec->growth != nullptr) {
-      // Commands such as SET and SETBIT grow a value to a given size rather than by a given amount,
-      // so count only the largest growth for each key.
-      const uint64_t now = GrowthNow(command, args, queued.db);
-      uint64_t& counted = growth_of_key[{queued.db, args[1]}];
-      bytes = now - std::min(now, counted);
-      counted += bytes;
-      // A later COPY of this key is estimated from its old value, so `added` must include all bytes
-      // written here.
-      new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
-    }
-    added = AddGrowth(added, new_bytes);
-    total.bytes_max = AddGrowth(total.bytes_max, bytes);
-    // Treat only large bounds as exact. Small bounds are usually far too high, for example for
-    // PFADD on a sparse HyperLogLog.
-    if (command.spec->growth != nullptr && bytes > kSmallWriteBytes)
-      total.demanded_bytes = AddGrowth(total.demanded_bytes, bytes);
-  }
-  return total;
-}
-
-// Returns the most memory that the command can add, given its keys' current values. The caller must
-// hold the keys' stripe locks.
-uint64_t MemoryLimiter::GrowthNow(const Command& command, Args args, int db_index) const {
-  const keyspace::AccessContext access{.now_ms = node_->ReadTime().now_ms};
-  const keyspace::Db db(*keyspace_, db_index, access);
-  return GrowthOf(command, args, &db);
 }
 
 // Returns true if the write is so large that it would be refused even on an empty server.
@@ -589,7 +523,7 @@ uint64_t MemoryLimiter::RequiredBytes(const Growth& growth) const {
 
 bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   if (NeverFits(growth)) return false;
-  Pass::Reservation& reservation = batch.pass.reservation;
+  PassMemory::Budget& reservation = batch.pass.memory.budget_;
   const uint64_t bytes = RequiredBytes(growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
     // All writes in flight may together overshoot maxmemory by `allowance`. In the check, count
@@ -637,33 +571,29 @@ bool MemoryLimiter::ReserveForwarded(uint64_t bytes) {
   return false;
 }
 
-// The slow path of Reserve, for a request that does not fit right now. The result has the same
-// meaning as Reserve's.
-std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
-                                               const Growth& growth) {
+// The slow path of ReserveGrowth, for a request that does not fit right now.
+MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Growth& growth) {
   Release(batch);
-  request.out_of_memory = !evictor_.enabled() || NeverFits(growth);
-  if (request.out_of_memory) return std::nullopt;
-  if (ThreadMayBlock() == MayBlock::kNo) return batch.MoveToWorker();
+  if (!evictor_.enabled() || NeverFits(growth)) return {.refusal = Refusal::kMaxmemory};
+  if (ThreadMayBlock() == MayBlock::kNo) return {.wait = Step::kMoveToWorker};
 
   const uint64_t changes = keyspace_->changes();
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
   const bool paid =
       keyspace_->charged_bytes() <= UpdateCeiling() && evicted.bytes != 0 && !evicted.exhausted;
-  if (TryReserve(batch, growth, paid)) return std::nullopt;
-  request.out_of_memory = evictor_.IsHopeless(evicted, RequiredBytes(growth), changes);
-  if (request.out_of_memory) {
+  if (TryReserve(batch, growth, paid)) return {};
+  if (evictor_.IsHopeless(evicted, RequiredBytes(growth), changes)) {
     ++refused_without_victim_;
-    return std::nullopt;
+    return {.refusal = Refusal::kMaxmemory};
   }
   Release(batch);
-  batch.pass.reservation = {.awaited = true};
-  return batch.AwaitBarrier();
+  batch.pass.memory.budget_.awaited = true;
+  return {.wait = batch.AwaitBarrier()};
 }
 
 void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
   if (bytes == 0 || limit_bytes() == 0) return;
-  Pass::Reservation& reservation = batch.pass.reservation;
+  PassMemory::Budget& reservation = batch.pass.memory.budget_;
   if (bytes != kUnknownGrowth && budget_.Take(limit_bytes(), bytes)) {
     reservation.taken += bytes;
   } else {
@@ -676,10 +606,10 @@ bool MemoryLimiter::LogsHeadroom() const {
 }
 
 void MemoryLimiter::Release(Batch& batch) {
-  Pass::Room& room = batch.pass.room;
-  room.unapplied = 0;
-  if (std::exchange(room.estimated, 0) != 0) room.held.Resize(0);
-  const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
+  PassMemory& reserved = batch.pass.memory;
+  reserved.unapplied_ = 0;
+  if (std::exchange(reserved.peak_, 0) != 0) reserved.held_.Resize(0);
+  const PassMemory::Budget reservation = std::exchange(reserved.budget_, {});
   if (reservation.taken != 0) budget_.Return(reservation.taken);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
   // A script has added memory without a reservation, so the budget's estimate of free memory is

@@ -18,6 +18,7 @@
 #include <functional>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <unordered_set>
 #include <utility>
 #include <vector>
@@ -30,6 +31,7 @@
 #include "request/internal_write.h"
 #include "request/memory/database_usage.h"
 #include "request/memory/pressure.h"
+#include "request/memory/write_estimate.h"
 #include "request/stats.h"
 
 namespace kiwi::raft {
@@ -165,6 +167,26 @@ class Evictor {
 
 // --- reservations of requests ---
 
+// The result of a reservation.
+struct MemoryVerdict {
+  enum class Refusal : uint8_t {
+    kNone,
+    kMaxmemory,  // The write may still run if Redis would run it above maxmemory.
+    kNoRoom,     // The node's account cannot cover the write, so it must not be logged.
+  };
+
+  bool refused() const { return refusal != Refusal::kNone; }
+  std::string_view error() const;  // Requires refused().
+  // Returns nullopt if the write may be logged. `deny_oom` says whether maxmemory forbids it.
+  std::optional<Step> StepFor(Batch& batch, bool deny_oom) const {
+    const bool rejects = refusal == Refusal::kNoRoom || (refused() && deny_oom);
+    return rejects ? batch.Reject(error()) : wait;
+  }
+
+  std::optional<Step> wait = {};  // Set if the request must run again, as after an eviction.
+  Refusal refusal = Refusal::kNone;
+};
+
 // Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class MemoryLimiter {
  public:
@@ -180,16 +202,16 @@ class MemoryLimiter {
         databases_(keyspace),
         evictor_(keyspace, node, &budget_, pressure, stats) {}
 
-  // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
-  // the request must run again later, for example after an eviction. Otherwise
-  // `request.out_of_memory` says whether the reservation has failed.
-  std::optional<Step> Reserve(Batch& batch, Request& request);
+  // Reserves memory for the request, or for the queued commands if it is EXEC: their growth from
+  // maxmemory, and their peak from the node's account.
+  MemoryVerdict Reserve(Batch& batch, const Request& request);
+  // Reserves only the peak, for a write to which maxmemory does not apply.
+  MemoryVerdict ReserveExempt(Batch& batch, const Request& request);
+  // Reserves the peak for `bytes` that a record carries beyond the request's arguments.
+  static std::optional<Step> ReserveLogged(Batch& batch, size_t bytes);
   // Reserves memory on the leader for a follower's write; return it to budget(). Returns false if
   // it does not fit now, and then starts to evict if the policy allows that. Does not block.
   bool ReserveForwarded(uint64_t bytes);
-  // The part of Reserve that draws on the node's account. Call it for the writes to which maxmemory
-  // does not apply. If it sets `request.lacks_room`, reject the request with memory::kNoRoomError.
-  std::optional<Step> ReserveRoom(Batch& batch, Request& request);
   // Reserves the memory that a script is expected to add beyond its arguments. `bytes` may be
   // kUnknownGrowth. If the reservation fails, the script still runs, but later writes in the same
   // pipeline wait until it has been applied.
@@ -213,18 +235,11 @@ class MemoryLimiter {
   uint64_t refused_without_victim() const { return refused_without_victim_.load(); }
 
  private:
-  struct Growth {
-    uint64_t input_bytes = 0;  // The total length of the arguments.
-    uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
-    // The part of bytes_max that is nearly exact, because the arguments state the value's size.
-    uint64_t demanded_bytes = 0;
-    bool depends_on_keys = false;
-  };
-
-  std::optional<Step> ReserveGrowth(Batch& batch, Request& request);
-  Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
-  Growth EstimateQueue(const QueuedCommands& queue, bool read_keys) const;
-  uint64_t GrowthNow(const commands::Command& command, commands::Args args, int db_index) const;
+  // Returns nullopt if the estimate needs locks for which this thread must not wait.
+  std::optional<WriteEstimate> Estimate(const Batch& batch, const Request& request) const;
+  MemoryVerdict ReserveGrowth(Batch& batch, const Request& request, Growth growth);
+  MemoryVerdict ReservePeak(Batch& batch, const Request& request, const WriteEstimate& estimate);
+  bool MayRetry(const Batch& batch) const;
   bool GrowsProtected(const Batch& batch, const Request& request) const;
   bool NeverFits(const Growth& growth) const;
   uint64_t RequiredBytes(const Growth& growth) const;
@@ -234,8 +249,7 @@ class MemoryLimiter {
   // evicted for this write, to skip the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   uint64_t UpdateCeiling();
-  std::optional<Step> WaitOrRefuse(Batch& batch, Request& request, bool waits);
-  std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
+  MemoryVerdict EvictOrWait(Batch& batch, const Growth& growth);
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;

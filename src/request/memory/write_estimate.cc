@@ -47,7 +47,94 @@ bool SearchesJson(const Command& command, Args args) {
          !json::IsPlainPath(args[2]);
 }
 
+uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, commands::kUnknownGrowth - b) + b; }
+
+bool CountsTowardMaxmemory(const Command& command) {
+  return command.Is(commands::kDenyOom | commands::kScript) || command.Is(commands::Special::kOnce);
+}
+
+// Returns true for RENAME, MOVE, SWAPDB and others that may give a value another name.
+bool MovesValues(const EstimatedWrite& write) {
+  return write.command->spec->events.rule == commands::EventRule::kMoves ||
+         write.command->Is(commands::kAllStripes);
+}
+
+// Returns the size of the largest value stored under any key of the writes, in any database.
+uint64_t LargestValue(std::span<const EstimatedWrite> writes, keyspace::Keyspace& keyspace,
+                      const keyspace::AccessContext& access) {
+  uint64_t largest = 0;
+  for (const EstimatedWrite& write : writes) {
+    std::vector<int> positions;
+    commands::CommandTable::KeyPositions(*write.command, write.args, &positions);
+    for (int index = 0; index < keyspace.databases(); ++index) {
+      const keyspace::Db db(keyspace, index, access);
+      for (const int i : positions) {
+        const keyspace::Object* const object = db.FindNoTouch(write.args[static_cast<size_t>(i)]);
+        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
+      }
+    }
+  }
+  return largest;
+}
+
 }  // namespace
+
+// --- growth ---
+
+Growth& Growth::Add(const Command& command, Args args) {
+  if (!CountsTowardMaxmemory(command)) return *this;
+  input_bytes += TextBytes(args);
+  depends_on_keys |= command.spec->growth != nullptr;
+  AddBound(command, GrowthOf(command, args, nullptr));
+  return *this;
+}
+
+// Only large bounds count as exact. Small ones are usually far too high, for example for PFADD on a
+// sparse HyperLogLog.
+void Growth::AddBound(const Command& command, uint64_t bytes) {
+  bytes_max = AddGrowth(bytes_max, bytes);
+  if (command.spec->growth != nullptr && bytes > kSmallWriteBytes &&
+      bytes != commands::kUnknownGrowth)
+    demanded_bytes = AddGrowth(demanded_bytes, bytes);
+}
+
+// No command of a transaction has run yet, so the keyspace does not show what they will write. A
+// command that copies values is therefore assumed to copy everything that the earlier commands add,
+// plus the largest value that the transaction copies or moves.
+void Growth::TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Keyspace& keyspace,
+                           const keyspace::AccessContext& access) {
+  const bool moves = writes.size() > 1 && std::ranges::any_of(writes, MovesValues);
+  uint64_t largest_copy = moves ? LargestValue(writes, keyspace, access) : 0;
+  std::map<std::pair<int, std::string_view>, uint64_t> growth_of_key;
+  uint64_t added = 0;
+  bytes_max = demanded_bytes = 0;
+  for (const auto& [command, args, db_index] : writes) {
+    if (!CountsTowardMaxmemory(*command)) continue;
+    const keyspace::Db db(keyspace, db_index, access);
+    uint64_t bytes = GrowthOf(*command, args, nullptr);
+    if (bytes == commands::kUnknownGrowth) {
+      largest_copy = std::max(largest_copy, GrowthOf(*command, args, &db));
+      bytes_max = AddGrowth(bytes_max, AddGrowth(largest_copy, added));
+      continue;
+    }
+    uint64_t new_bytes = bytes;
+    if (!moves && command->spec->growth != nullptr) {
+      // Commands such as SET and SETBIT grow a value to a given size rather than by a given amount,
+      // so count only the largest growth for each key.
+      const uint64_t now = GrowthOf(*command, args, &db);
+      uint64_t& counted = growth_of_key[{db_index, args[1]}];
+      bytes = now - std::min(now, counted);
+      counted += bytes;
+      // A later COPY of this key is estimated from its old value, so `added` must include all bytes
+      // written here.
+      new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
+    }
+    added = AddGrowth(added, new_bytes);
+    AddBound(*command, bytes);
+  }
+}
+
+// --- the peak ---
 
 WriteEstimate::WriteEstimate(keyspace::Keyspace* keyspace, int64_t now_ms, uint64_t unapplied_bytes,
                              bool counts_expansion)
@@ -70,12 +157,17 @@ uint64_t WriteEstimate::possible_bytes() const {
 }
 
 bool WriteEstimate::Add(const Command& command, Args args, int db_index) {
+  growth_.Add(command, args);
+  return AddPeak(command, args, db_index);
+}
+
+bool WriteEstimate::AddPeak(const Command& command, Args args, int db_index) {
   const commands::CommandSpec& spec = *command.spec;
   const uint64_t text_bytes = TextBytes(args);
   if (command.Is(commands::Special::kOnce)) {
     known_ += 2 * text_bytes + commands::kReceiptReplyBytesMax;  // ONCE takes no uploads.
     const auto inner = commands::FindWrappable(args.subspan(commands::kOnceArgs));
-    return !inner || Add(inner->command, inner->args, db_index);
+    return !inner || AddPeak(inner->command, inner->args, db_index);
   }
   known_ += LoggedBytes(command, args);
   unapplied_ += text_bytes;

@@ -1,5 +1,6 @@
-// Estimates the peak memory of a write while it is logged and applied: its copies in the log, its
-// working memory and its growth. MemoryLimiter reserves that much from the node's account.
+// Estimates the memory of a write in one walk over its commands. MemoryLimiter reserves the two
+// results. The growth is what stays in the keyspace, and counts toward maxmemory. The peak also has
+// the copies in the log and the working memory, and comes from the node's account.
 //
 // Some memory shows only while the write runs, such as the values that a script stores. Only
 // apply-growth-limit bounds it, so the estimate covers it only if that option is set, as it is by
@@ -8,13 +9,40 @@
 
 #include <cstdint>
 #include <map>
+#include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 
 namespace kiwi::request {
+
+struct EstimatedWrite {
+  const commands::Command* command;
+  std::vector<std::string_view> args;
+  int db;
+};
+
+// The memory that a command or a transaction adds to the keyspace, in bytes.
+struct Growth {
+  // Adds the bound that follows from the arguments, if maxmemory applies to the command.
+  Growth& Add(const commands::Command& command, commands::Args args);
+  // Replaces the bounds for `writes` by tighter ones, which follow from the present values and are
+  // never kUnknownGrowth. The caller must hold the stripe locks of the keys.
+  void TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Keyspace& keyspace,
+                     const keyspace::AccessContext& access);
+
+  uint64_t input_bytes = 0;  // The total length of the arguments.
+  uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
+  // The part of bytes_max that is nearly exact, because the arguments state the value's size.
+  uint64_t demanded_bytes = 0;
+  bool depends_on_keys = false;
+
+ private:
+  void AddBound(const commands::Command& command, uint64_t bytes);
+};
 
 // Sums up a command, or the writes of a transaction. Sizes are in bytes. Not thread-safe.
 class WriteEstimate {
@@ -29,7 +57,8 @@ class WriteEstimate {
   // if the keys must be read, and this thread must not wait for their locks.
   [[nodiscard]] bool Add(const commands::Command& command, commands::Args args, int db_index);
 
-  // Returns the memory that follows from the arguments and the present values.
+  const Growth& growth() const { return growth_; }
+  // Returns the part of the peak that follows from the arguments and the present values.
   uint64_t known_bytes() const { return known_; }
   // Returns the memory that the writes may take beyond known_bytes.
   uint64_t possible_bytes() const;
@@ -37,6 +66,7 @@ class WriteEstimate {
   uint64_t unapplied_bytes() const { return unapplied_; }
 
  private:
+  bool AddPeak(const commands::Command& command, commands::Args args, int db_index);
   void AddScript(commands::Args args);
   void AddExtension(const commands::Command& command, commands::Args args, const keyspace::Db& db);
   void CountGrowthOfKey(const keyspace::Db& db, std::string_view key, uint64_t bytes);
@@ -46,6 +76,7 @@ class WriteEstimate {
   const keyspace::AccessContext access_;
   const uint64_t growth_limit_;
   const bool counts_expansion_;
+  Growth growth_;
   uint64_t unapplied_;
   uint64_t known_ = 0;
   uint64_t possible_ = 0;
