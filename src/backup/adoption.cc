@@ -15,7 +15,7 @@
 #include "commands/shared_state.h"
 #include "datadir/data_dir.h"
 #include "datadir/identity.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/state_kinds.h"
 #include "keyspace/watch.h"
 #include "raft/node/entry_codec.h"
@@ -70,7 +70,7 @@ bool HasNeverHeldData(request::Engine& engine) {
     if (keyspace::Db(data, db, {}).size() != 0) return false;
   }
   if (keyspace::AnyKeyWasWritten(data) || !data.scripts().Capture().libraries.empty() ||
-      !commands::HoldsOnlyConfiguration(data.records())) {
+      !commands::HoldsOnlyConfiguration(data.metadata())) {
     return false;
   }
   for (raft::LogIndex index = disk.loaded_index() + 1; index <= disk.log().LastIndex(); ++index) {

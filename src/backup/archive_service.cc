@@ -55,21 +55,21 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
 
 ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
     : engine_(*engine), node_(engine->node()), clock_(clock) {
-  engine_.keyspace().records().AddListener(this);
+  engine_.keyspace().metadata().AddListener(this);
   if (const Result<raft::InitialState> state = engine_.disk().log().GetInitialState(); state.ok())
     Load(state->membership.generation);
 }
 
 // --- the state ---
 
-void ArchiveService::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name == kStateRecord) OnRecordsReplaced();
+void ArchiveService::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == kStateItem) OnMetadataReplaced();
 }
 
-void ArchiveService::OnRecordsReplaced() { Load(node_.membership().generation); }
+void ArchiveService::OnMetadataReplaced() { Load(node_.membership().generation); }
 
 void ArchiveService::Load(uint64_t generation) {
-  const keyspace::Records::Text text = engine_.keyspace().records().Find(kStateRecord);
+  const keyspace::Metadata::Text text = engine_.keyspace().metadata().Find(kStateItem);
   State state = Decode<State>(text != nullptr ? *text : "").value_or(State());
   if (state.generation != generation) state = {};
   node_.persister().SetArchived(state.archive.index);

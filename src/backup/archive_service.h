@@ -14,7 +14,7 @@
 #include "base/metrics/report.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "raft/core/types.h"
 
 namespace kiwi::request {
@@ -38,7 +38,7 @@ struct ArchivePiece {
 };
 
 // Thread-safe. Only the const methods may be called on a thread that must not wait.
-class ArchiveService final : private keyspace::RecordListener {
+class ArchiveService final : private keyspace::MetadataListener {
  public:
   // The arguments must outlive the service. Create the service before the node starts, because a
   // running node may compact entries that the archiver still needs.
@@ -61,9 +61,9 @@ class ArchiveService final : private keyspace::RecordListener {
   void AddStats(metrics::Report& out) const;
 
  private:
-  void OnRecordChanged(std::string_view name, const std::string* text) override;
-  void OnRecordsReplaced() override;
-  // Reads the record. The caller holds all stripes.
+  void OnMetadataChanged(std::string_view name, const std::string* text) override;
+  void OnMetadataReplaced() override;
+  // Reads the metadata item. The caller holds all stripes.
   void Load(uint64_t generation) KIWI_EXCLUDES(mu_);
   Status Change(const StateChange& change);
 

@@ -33,7 +33,7 @@ Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& s
     const std::vector<std::string> args = acl::MakeUsersCommand(acl::kFileUsersCommand, *users);
     std::string unused;
     resp::ReplyWriter reply(&unused, 2);
-    acl::ApplyUsersCommand(image.keyspace().records(),
+    acl::ApplyUsersCommand(image.keyspace().metadata(),
                            std::vector<std::string_view>(args.begin(), args.end()), reply);
   }
   KIWI_RETURN_IF_ERROR(image.Save(path, options.keys));

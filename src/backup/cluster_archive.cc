@@ -174,7 +174,7 @@ Result<MergedImage> LoadMerged(const MergeRequest& request, const Keys& keys,
     if (merged && request.wanted) merged->DropSlots([](uint16_t) { return false; }, request.wanted);
     const RestoreSource source = {origin.path, origin.until, request.keep_ttl};
     KIWI_ASSIGN_OR_RETURN(Image image, Image::Load(source, keys, feature_level, clock));
-    shards::ShardState state = commands::LoadShardState(image.keyspace().records());
+    shards::ShardState state = commands::LoadShardState(image.keyspace().metadata());
     RankCopy(state, ++loaded, &copies);
     const shards::SlotSet taken = copies.SlotsOf(loaded);
     if (merged) {

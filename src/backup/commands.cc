@@ -95,8 +95,8 @@ bool CheckReportText(Context& ctx, std::string_view text) {
 void ApplyStateChange(Context& ctx) {
   std::optional<backup::StateChange> change = Decode<backup::StateChange>(ctx.args[1]);
   if (!change) return ctx.reply.Error(kSyntaxError);
-  keyspace::Records& records = ctx.keyspace.records();
-  const keyspace::Records::Text text = records.Find(backup::kStateRecord);
+  keyspace::Metadata& metadata = ctx.keyspace.metadata();
+  const keyspace::Metadata::Text text = metadata.Find(backup::kStateItem);
   backup::State state =
       Decode<backup::State>(text != nullptr ? *text : "").value_or(backup::State());
   if (std::exchange(state.generation, change->generation) != change->generation) {
@@ -105,7 +105,7 @@ void ApplyStateChange(Context& ctx) {
   }
   if (change->backup) state.backup = *std::move(change->backup);
   if (change->archive) state.archive = *std::move(change->archive);
-  records.Set(backup::kStateRecord, Encode(state));
+  metadata.Set(backup::kStateItem, Encode(state));
   ctx.reply.Ok();
 }
 

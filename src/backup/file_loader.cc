@@ -40,16 +40,16 @@ class SourceFileLoader {
       : options_(options), keyspace_(*keyspace), access_(access) {}
 
   Result<std::vector<std::string>> Load(const SourceFile& source) {
-    using State = keyspace::ImportRecord::State;
+    using State = keyspace::ImportItem::State;
     KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> files, ListSourceFiles(source.path));
     // Nothing may expire during a replay, because a later command may extend its life.
     if (source.is_aof)
-      keyspace::ImportRecord{.id = 1, .state = State::kRunning}.Write(keyspace_.records());
+      keyspace::ImportItem{.id = 1, .state = State::kRunning}.Write(keyspace_.metadata());
     for (const std::string& file : files) {
       KIWI_RETURN_IF_ERROR(
           LoadFile(file, options_.allows_torn_tail && &file == &files.back()).WithContext(file));
     }
-    keyspace::ImportRecord{.id = 1, .state = State::kEnded}.Write(keyspace_.records());
+    keyspace::ImportItem{.id = 1, .state = State::kEnded}.Write(keyspace_.metadata());
     for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) DropExpired(stripe);
     std::vector<std::string> sentences;
     sentences.reserve(losses_.size());

@@ -15,8 +15,8 @@
 #include "commands/keys/dump.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
+#include "keyspace/metadata.h"
 #include "keyspace/rdb/values/encoder.h"
-#include "keyspace/records.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/write_checksum.h"
@@ -377,8 +377,8 @@ Status Image::CopyKeys(const Image& other, const shards::SlotSet& slots,
 }
 
 void Image::ForgetShard() {
-  for (const auto& [name, text] : keyspace_->records().Freeze()) {
-    if (name.starts_with("shard:")) keyspace_->records().Remove(name);
+  for (const auto& [name, text] : keyspace_->metadata().Freeze()) {
+    if (name.starts_with("shard:")) keyspace_->metadata().Remove(name);
   }
 }
 

@@ -62,7 +62,7 @@ class Image {
   // Works like Load and Merge for a backup file, but holds only a small part of it in memory.
   Status MergeBackup(const RestoreSource& source, const shards::SlotSet& slots, const Keys& keys,
                      uint64_t feature_level, Clock* clock);
-  // Removes the "shard:" records, which hold the sharding metadata. Deletes no keys.
+  // Removes the "shard:" metadata items, which hold the state of sharding. Deletes no keys.
   void ForgetShard();
   // Converts a shard's data into that of an unsharded cluster, keeping only the keys that the shard
   // owned.

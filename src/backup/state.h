@@ -13,7 +13,7 @@
 
 namespace kiwi::backup {
 
-inline constexpr std::string_view kStateRecord = "backups";
+inline constexpr std::string_view kStateItem = "backups";
 // The internal write whose argument is an encoded StateChange.
 inline constexpr std::string_view kStateCommand = "_backup";
 
@@ -65,7 +65,7 @@ inline std::string SecondArchiveError(const ArchiveState& recorded) {
 }
 
 struct State {
-  // Backups carry this record into clones and recovered clusters, which must ignore it.
+  // Backups carry this metadata item into clones and recovered clusters, which must ignore it.
   uint64_t generation = 0;
   StoredBackup backup;  // The last one of `kiwi-ctl backup`.
   ArchiveState archive;

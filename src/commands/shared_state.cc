@@ -28,30 +28,30 @@
 namespace kiwi::commands {
 namespace {
 
-using keyspace::Records;
+using keyspace::Metadata;
 
 constexpr std::string_view kKeepUsersCommand = "_keep-users";
 constexpr std::string_view kKeepDefinitionsCommand = "_keep-definitions";
 constexpr std::string_view kAddUsers = "add";
-// The name prefix of all ACL records: both the per-user records (acl::kUserRecords) and those that
-// concern all users.
-constexpr std::string_view kAllUserRecords = "user";
-// For each ACL user, a record with this prefix holds the shared state version in which the user was
+// The name prefix of all ACL metadata items: both the per-user items (acl::kUserItems) and those
+// that concern all users.
+constexpr std::string_view kAllUserItems = "user";
+// For each ACL user, an item with this prefix holds the shared state version in which the user was
 // created. This lets a shard that has missed some versions detect that the user was deleted and
-// created again. Users that predate version 1 have no such record.
-constexpr std::string_view kUserSinceRecords = "shard:user-since:";
-constexpr std::string_view kConfiguredSettingsRecord = "configured-settings";
+// created again. Users that predate version 1 have no such item.
+constexpr std::string_view kUserSinceItems = "shard:user-since:";
+constexpr std::string_view kConfiguredSettingsItem = "configured-settings";
 
 struct SharedUser {
   std::string name;
-  std::string record;
+  std::string item;
   uint64_t since = 0;
 
   bool Valid() const {
     acl::AclUserRules rules;
-    return acl::DecodeUser(record, &rules).ok();
+    return acl::DecodeUser(item, &rules).ok();
   }
-  static auto Fields(auto& u) { return std::tie(u.name, u.record, u.since); }
+  static auto Fields(auto& u) { return std::tie(u.name, u.item, u.since); }
   bool operator==(const SharedUser&) const = default;
 };
 
@@ -64,64 +64,63 @@ struct SharedSetting {
 };
 
 // The definition of an index, or a rule for events.
-struct SharedRecord {
-  std::string record;  // Its name.
+struct SharedItem {
+  std::string name;
   std::string definition;
 
   bool Valid() const {
-    return record.starts_with(kIndexRecords) || record.starts_with(keyspace::kEventRuleRecords);
+    return name.starts_with(kIndexItems) || name.starts_with(keyspace::kEventRuleItems);
   }
-  static auto Fields(auto& i) { return std::tie(i.record, i.definition); }
-  bool operator==(const SharedRecord&) const = default;
+  static auto Fields(auto& i) { return std::tie(i.name, i.definition); }
+  bool operator==(const SharedItem&) const = default;
 };
 
 struct SharedState {
   std::vector<SharedUser> users;       // Sorted by name.
   std::vector<std::string> libraries;  // Source texts.
   std::vector<SharedSetting> settings;
-  std::vector<SharedRecord> records;
+  std::vector<SharedItem> items;
 
-  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.records); }
+  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings, s.items); }
   bool operator==(const SharedState&) const = default;
 };
 
 struct Definitions {
   SharedState state;                      // Without users.
-  std::optional<std::string> configured;  // The text of kConfiguredSettingsRecord.
+  std::optional<std::string> configured;  // The text of kConfiguredSettingsItem.
 
   static auto Fields(auto& d) { return std::tie(d.state, d.configured); }
 };
 
-// The leading field of kShardRecord, which is all that this file needs. Decoding skips the other
+// The leading field of kShardItem, which is all that this file needs. Decoding skips the other
 // fields, as an older build would.
-struct ShardRecordHead {
+struct ShardItemHead {
   uint32_t id = 0;
 
   static auto Fields(auto& h) { return std::tie(h.id); }
 };
 
-bool IsFirstShard(const Records& records) {
-  const Records::Text text = records.Find(kShardRecord);
-  return text != nullptr &&
-         kiwi::Decode<ShardRecordHead>(*text).value_or(ShardRecordHead()).id == 1;
+bool IsFirstShard(const Metadata& metadata) {
+  const Metadata::Text text = metadata.Find(kShardItem);
+  return text != nullptr && kiwi::Decode<ShardItemHead>(*text).value_or(ShardItemHead()).id == 1;
 }
 
-// Returns 0 if there is no such record.
-uint64_t NumberInRecord(const Records& records, std::string_view name) {
+// Returns 0 if there is no such metadata item.
+uint64_t NumberInItem(const Metadata& metadata, std::string_view name) {
   uint64_t number = 0;
-  const Records::Text text = records.Find(name);
+  const Metadata::Text text = metadata.Find(name);
   return text != nullptr && ParseUint64(*text, &number) ? number : 0;
 }
 
-std::string SinceRecord(std::string_view user) {
-  return std::string(kUserSinceRecords).append(user);
+std::string SinceItemName(std::string_view user) {
+  return std::string(kUserSinceItems).append(user);
 }
 
-std::vector<SharedUser> CaptureUsers(const Records& records) {
+std::vector<SharedUser> CaptureUsers(const Metadata& metadata) {
   std::vector<SharedUser> users;
-  records.ForEach(acl::kUserRecords, [&](std::string_view record, const Records::Text& text) {
-    const std::string_view name = record.substr(acl::kUserRecords.size());
-    users.push_back({std::string(name), *text, NumberInRecord(records, SinceRecord(name))});
+  metadata.ForEach(acl::kUserItems, [&](std::string_view item, const Metadata::Text& text) {
+    const std::string_view name = item.substr(acl::kUserItems.size());
+    users.push_back({std::string(name), *text, NumberInItem(metadata, SinceItemName(name))});
   });
   return users;
 }
@@ -132,11 +131,11 @@ const SharedUser* FindSharedUser(const std::vector<SharedUser>& users, const std
   return user != users.end() && user->name == name ? &*user : nullptr;
 }
 
-std::vector<SharedRecord> CaptureRecords(const Records& records) {
-  std::vector<SharedRecord> shared;
-  for (const std::string_view prefix : {kIndexRecords, keyspace::kEventRuleRecords}) {
-    records.ForEach(prefix, [&](std::string_view record, const Records::Text& text) {
-      shared.push_back({std::string(record), *text});
+std::vector<SharedItem> CaptureItems(const Metadata& metadata) {
+  std::vector<SharedItem> shared;
+  for (const std::string_view prefix : {kIndexItems, keyspace::kEventRuleItems}) {
+    metadata.ForEach(prefix, [&](std::string_view item, const Metadata::Text& text) {
+      shared.push_back({std::string(item), *text});
     });
   }
   return shared;
@@ -144,31 +143,31 @@ std::vector<SharedRecord> CaptureRecords(const Records& records) {
 
 SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   SharedState state;
-  state.users = CaptureUsers(keyspace.records());
+  state.users = CaptureUsers(keyspace.metadata());
   for (const keyspace::LibraryRef& library : keyspace.scripts().Libraries())
     state.libraries.push_back(library->text);
   for (const keyspace::Setting& setting : keyspace::kSettings)
     state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
-  state.records = CaptureRecords(keyspace.records());
+  state.items = CaptureItems(keyspace.metadata());
   return state;
 }
 
 // Stores the ACL users and the version. Unchanged users are left untouched, so that their clients
 // stay connected.
-void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
-  for (const SharedUser& present : CaptureUsers(records)) {
+void InstallUsers(Metadata& metadata, const std::vector<SharedUser>& users, uint64_t version) {
+  for (const SharedUser& present : CaptureUsers(metadata)) {
     const SharedUser* const wanted = FindSharedUser(users, present.name);
     if (wanted != nullptr && wanted->since == present.since) continue;
-    if (present.name != acl::kDefaultUser) acl::DeleteUser(records, present.name);
-    records.Remove(SinceRecord(present.name));
+    if (present.name != acl::kDefaultUser) acl::DeleteUser(metadata, present.name);
+    metadata.Remove(SinceItemName(present.name));
   }
   for (const SharedUser& user : users) {
-    const std::string name = std::string(acl::kUserRecords) + user.name;
-    const Records::Text present = records.Find(name);
-    if (present == nullptr || *present != user.record) records.Set(name, user.record);
-    if (user.since != 0) records.Set(SinceRecord(user.name), std::to_string(user.since));
+    const std::string name = std::string(acl::kUserItems) + user.name;
+    const Metadata::Text present = metadata.Find(name);
+    if (present == nullptr || *present != user.item) metadata.Set(name, user.item);
+    if (user.since != 0) metadata.Set(SinceItemName(user.name), std::to_string(user.since));
   }
-  records.Set(kSharedVersionRecord, std::to_string(version));
+  metadata.Set(kSharedVersionItem, std::to_string(version));
 }
 
 // Returns `options` with the given settings changed. Skips the settings that are newer than
@@ -205,25 +204,25 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
   return keyspace.ChangeSettings(wanted);
 }
 
-size_t CountIndexes(const Records& records) {
+size_t CountIndexes(const Metadata& metadata) {
   size_t count = 0;
-  records.ForEach(kIndexRecords, [&count](std::string_view, const Records::Text&) { ++count; });
+  metadata.ForEach(kIndexItems, [&count](std::string_view, const Metadata::Text&) { ++count; });
   return count;
 }
 
 // Leaves unchanged definitions untouched, so that their indexes are not built again.
-void InstallRecords(Records& records, const std::vector<SharedRecord>& wanted) {
-  for (const SharedRecord& present : CaptureRecords(records)) {
-    if (std::ranges::find(wanted, present) == wanted.end()) records.Remove(present.record);
+void InstallItems(Metadata& metadata, const std::vector<SharedItem>& wanted) {
+  for (const SharedItem& present : CaptureItems(metadata)) {
+    if (std::ranges::find(wanted, present) == wanted.end()) metadata.Remove(present.name);
   }
-  for (const SharedRecord& each : wanted) {
-    if (records.Find(each.record) == nullptr) records.Set(each.record, each.definition);
+  for (const SharedItem& each : wanted) {
+    if (metadata.Find(each.name) == nullptr) metadata.Set(each.name, each.definition);
   }
   // A rule's losses end with it.
-  for (const auto& [loss, text] : records.Freeze(keyspace::kEventLossRecords)) {
-    const std::string stream = loss.substr(keyspace::kEventLossRecords.size());
-    if (records.Find(std::string(keyspace::kEventRuleRecords) + stream) == nullptr)
-      records.Remove(loss);
+  for (const auto& [loss, text] : metadata.Freeze(keyspace::kEventLossItems)) {
+    const std::string stream = loss.substr(keyspace::kEventLossItems.size());
+    if (metadata.Find(std::string(keyspace::kEventRuleItems) + stream) == nullptr)
+      metadata.Remove(loss);
   }
 }
 
@@ -234,18 +233,18 @@ Status InstallDefinitions(Context& ctx, const SharedState& state) {
   KIWI_RETURN_IF_ERROR(
       InstallSettings(ctx.keyspace, state.settings, ctx.db.access().feature_level));
   ctx.keyspace.scripts().SetLibraries(std::move(libraries));
-  InstallRecords(ctx.keyspace.records(), state.records);
+  InstallItems(ctx.keyspace.metadata(), state.items);
   return {};
 }
 
 void SharedCopy(Context& ctx) {
-  Records& records = ctx.keyspace.records();
+  Metadata& metadata = ctx.keyspace.metadata();
   uint64_t version = 0;
   const std::optional<SharedState> state = kiwi::Decode<SharedState>(ctx.args[2]);
   if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
-  if (version <= SharedVersion(records)) return ctx.reply.Ok();
+  if (version <= SharedVersion(metadata)) return ctx.reply.Ok();
   const Status status = InstallDefinitions(ctx, *state);
-  if (status.ok()) InstallUsers(records, state->users, version);
+  if (status.ok()) InstallUsers(metadata, state->users, version);
   ReplyShardStatus(ctx.reply, status);
 }
 
@@ -254,20 +253,20 @@ void KeepDefinitions(Context& ctx) {
   if (!kept) return ctx.reply.Error(kSyntaxError);
   const Status status = InstallDefinitions(ctx, kept->state);
   if (status.ok() && kept->configured)
-    ctx.keyspace.records().Set(kConfiguredSettingsRecord, *kept->configured);
+    ctx.keyspace.metadata().Set(kConfiguredSettingsItem, *kept->configured);
   ReplyShardStatus(ctx.reply, status);
 }
 
-Status KeepUsers(Records& records, Args args) {
-  Records kept;
+Status KeepUsers(Metadata& metadata, Args args) {
+  Metadata kept;
   KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
-  const uint64_t own = SharedVersion(records);
+  const uint64_t own = SharedVersion(metadata);
   const uint64_t newest = SharedVersion(kept);
   if (own > newest) return {};
-  KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
+  KIWI_RETURN_IF_ERROR(InstallEncodedUsers(metadata, args[2], args[1] == kAddUsers));
   // Record the version as `newest` - 1, so that this shard still accepts the full copy with version
   // `newest`, which also has the functions and settings.
-  if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
+  if (own < newest) metadata.Set(kSharedVersionItem, std::to_string(newest - 1));
   return {};
 }
 
@@ -279,8 +278,8 @@ Status KeepUsers(Records& records, Args args) {
 template <Handler kChange>
 void Shared(Context& ctx) {
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
-  Records& records = ctx.keyspace.records();
-  if (!IsFirstShard(records))
+  Metadata& metadata = ctx.keyspace.metadata();
+  if (!IsFirstShard(metadata))
     return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
 
   // Increment the version only if the state has really changed, because cluster clients send the
@@ -290,19 +289,20 @@ void Shared(Context& ctx) {
   const SharedState after = CaptureSharedState(ctx.keyspace);
   if (after == before) return;
 
-  const std::string version = std::to_string(SharedVersion(records) + 1);
+  const std::string version = std::to_string(SharedVersion(metadata) + 1);
   for (const SharedUser& user : before.users) {
-    if (FindSharedUser(after.users, user.name) == nullptr) records.Remove(SinceRecord(user.name));
+    if (FindSharedUser(after.users, user.name) == nullptr)
+      metadata.Remove(SinceItemName(user.name));
   }
   for (const SharedUser& user : after.users) {
     if (FindSharedUser(before.users, user.name) == nullptr)
-      records.Set(SinceRecord(user.name), version);
+      metadata.Set(SinceItemName(user.name), version);
   }
-  records.Set(kSharedVersionRecord, version);
+  metadata.Set(kSharedVersionItem, version);
 }
 
 void ChangeUsers(Context& ctx) {
-  acl::ApplyUsersCommand(ctx.keyspace.records(), ctx.args, ctx.reply);
+  acl::ApplyUsersCommand(ctx.keyspace.metadata(), ctx.args, ctx.reply);
 }
 
 void WarnOfUnprotectedKeys(keyspace::Keyspace& keyspace, keyspace::DatabaseSet evictable_before) {
@@ -341,50 +341,50 @@ void ChangeSettings(Context& ctx) {
 // The text of an alias begins with this byte, as no definition does.
 constexpr char kAliasMark = '\0';
 
-std::string IndexRecord(std::string_view name) { return std::string(kIndexRecords).append(name); }
+std::string IndexItemName(std::string_view name) { return std::string(kIndexItems).append(name); }
 
-void AddIndexRecord(Context& ctx, std::string text) {
-  Records& records = ctx.keyspace.records();
-  const std::string record = IndexRecord(ctx.args[1]);
-  if (records.Find(record) == nullptr && CountIndexes(records) >= kIndexesMax)
+void AddIndexItem(Context& ctx, std::string text) {
+  Metadata& metadata = ctx.keyspace.metadata();
+  const std::string item = IndexItemName(ctx.args[1]);
+  if (metadata.Find(item) == nullptr && CountIndexes(metadata) >= kIndexesMax)
     return ctx.reply.Error("ERR there may be at most " + std::to_string(kIndexesMax) + " indexes");
-  records.Set(record, std::move(text));
+  metadata.Set(item, std::move(text));
   ctx.reply.Ok();
 }
 
 void DropIndex(Context& ctx) {
-  Records& records = ctx.keyspace.records();
-  const std::string name = ResolveIndexName(records, ctx.args[1]);
-  if (!records.Remove(IndexRecord(name))) return ctx.reply.Error("Unknown index name");
-  for (const auto& [record, text] : records.Freeze(kIndexRecords)) {
-    if (TargetOfAlias(*text) == name) records.Remove(record);
+  Metadata& metadata = ctx.keyspace.metadata();
+  const std::string name = ResolveIndexName(metadata, ctx.args[1]);
+  if (!metadata.Remove(IndexItemName(name))) return ctx.reply.Error("Unknown index name");
+  for (const auto& [item, text] : metadata.Freeze(kIndexItems)) {
+    if (TargetOfAlias(*text) == name) metadata.Remove(item);
   }
   ctx.reply.Ok();
 }
 
-void ChangeAlias(Context& ctx, const Records::Text& present) {
-  Records& records = ctx.keyspace.records();
+void ChangeAlias(Context& ctx, const Metadata::Text& present) {
+  Metadata& metadata = ctx.keyspace.metadata();
   const bool is_alias = present != nullptr && TargetOfAlias(*present);
   if (ctx.args[3] == "DEL") {
     if (!is_alias) return ctx.reply.Error("Alias does not exist");
-    records.Remove(IndexRecord(ctx.args[1]));
+    metadata.Remove(IndexItemName(ctx.args[1]));
     return ctx.reply.Ok();
   }
-  const Records::Text target = records.Find(IndexRecord(ctx.args[2]));
+  const Metadata::Text target = metadata.Find(IndexItemName(ctx.args[2]));
   if (target == nullptr || TargetOfAlias(*target))
     return ctx.reply.Error("Unknown index name (or name is an alias itself)");
   if (present != nullptr && !is_alias)
     return ctx.reply.Error("Alias conflicts with an existing index name");
   if (is_alias && ctx.args[3] == "ADD") return ctx.reply.Error("Alias already exists");
-  AddIndexRecord(ctx, kAliasMark + std::string(ctx.args[2]));
+  AddIndexItem(ctx, kAliasMark + std::string(ctx.args[2]));
 }
 
 constexpr std::string_view kIndexChangedError = "TRYAGAIN the index has changed meanwhile";
 
 void ChangeCheckedIndexes(Context& ctx) {
-  const Records& records = ctx.keyspace.records();
+  const Metadata& metadata = ctx.keyspace.metadata();
   const auto unchecked = [&](std::string_view name) {
-    const Records::Text text = records.Find(IndexRecord(ResolveIndexName(records, name)));
+    const Metadata::Text text = metadata.Find(IndexItemName(ResolveIndexName(metadata, name)));
     if (text == nullptr) return false;
     const std::string checksum = std::to_string(Checksum64(*text));
     return checksum != ctx.args[2] && checksum != ctx.args[3];
@@ -396,32 +396,32 @@ void ChangeCheckedIndexes(Context& ctx) {
   const std::string_view args[] = {ctx.args[0], ctx.args[1], ctx.args[5], ctx.args[6]};
   Context inner = ctx;
   inner.args = args;
-  ChangeAlias(inner, records.Find(IndexRecord(args[1])));
+  ChangeAlias(inner, metadata.Find(IndexItemName(args[1])));
 }
 
 void ChangeIndexes(Context& ctx) {
   if (ctx.args.size() > 4 && ctx.args[4].empty()) return ChangeCheckedIndexes(ctx);
   if (ctx.args.size() == 2) return DropIndex(ctx);
-  const Records::Text present = ctx.keyspace.records().Find(IndexRecord(ctx.args[1]));
+  const Metadata::Text present = ctx.keyspace.metadata().Find(IndexItemName(ctx.args[1]));
   if (ctx.args.size() == 4) return ChangeAlias(ctx, present);
   if (ctx.args.size() == 3 && present != nullptr) return ctx.reply.Error("Index already exists");
   if (ctx.args.size() > 4 && (present == nullptr || *present != ctx.args[4]))
     return ctx.reply.Error(kIndexChangedError);
-  AddIndexRecord(ctx, std::string(ctx.args[2]));
+  AddIndexItem(ctx, std::string(ctx.args[2]));
 }
 
 void ChangeEventRules(Context& ctx) {
   constexpr size_t kRulesMax = 16;
-  Records& records = ctx.keyspace.records();
+  Metadata& metadata = ctx.keyspace.metadata();
   const std::optional<keyspace::EventRule> rule = kiwi::Decode<keyspace::EventRule>(ctx.args[2]);
   if (!rule) return ctx.reply.Error(kSyntaxError);
-  const std::string record = keyspace::EventRule::RecordName(rule->db, rule->stream);
+  const std::string item = keyspace::EventRule::ItemName(rule->db, rule->stream);
   if (ctx.args[1] == "DEL") {
-    records.Remove(keyspace::EventLoss::RecordName(rule->db, rule->stream));
-    return ctx.reply.Integer(records.Remove(record) ? 1 : 0);
+    metadata.Remove(keyspace::EventLoss::ItemName(rule->db, rule->stream));
+    return ctx.reply.Integer(metadata.Remove(item) ? 1 : 0);
   }
 
-  std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(records);
+  std::vector<keyspace::EventRule> others = keyspace::ReadEventRules(metadata);
   std::erase_if(others, [&rule](const keyspace::EventRule& other) {
     return other.db == rule->db && other.stream == rule->stream;
   });
@@ -435,21 +435,21 @@ void ChangeEventRules(Context& ctx) {
           .FindNoTouch(rule->stream);
   if (stream != nullptr && stream->type() != keyspace::Type::kStream)
     return ctx.reply.Error(kWrongType);
-  records.Set(record, std::string(ctx.args[2]));
+  metadata.Set(item, std::string(ctx.args[2]));
   ctx.reply.Ok();
 }
 
 void RecordConfig(Context& ctx) {
   const std::optional<keyspace::KeyspaceOptions> configured = DecodeSettings(ctx.args[1]);
   if (!configured) return ctx.reply.Error(kSyntaxError);
-  RecordConfiguredSettings(ctx.keyspace.records(), *configured);
+  RecordConfiguredSettings(ctx.keyspace.metadata(), *configured);
   ctx.reply.Ok();
 }
 
 void FirstConfig(Context& ctx) {
   if (ctx.keyspace.options().settled) return ctx.reply.Ok();
   Shared<ChangeSettings>(ctx);
-  RecordConfiguredSettings(ctx.keyspace.records(), ctx.keyspace.options());
+  RecordConfiguredSettings(ctx.keyspace.metadata(), ctx.keyspace.options());
 }
 
 constexpr CommandSpec kSharedStateCommands[] = {
@@ -503,7 +503,7 @@ constexpr CommandSpec kSharedStateCommands[] = {
           "Gives an emptied cache the functions, indexes and settings of a survivor."},
          {.effect = effects::Functions}),
     Spec(kKeepUsersCommand,
-         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); }, 3,
+         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.metadata(), c.args)); }, 3,
          kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of all users",
           "Gives a recovered cluster the newest users that any node had."},
@@ -518,9 +518,9 @@ void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status) {
   reply.Error((busy ? "TRYAGAIN " : "ERR ") + std::string(status.message()));
 }
 
-uint64_t SharedVersion(const Records& records) {
-  if (const uint64_t version = NumberInRecord(records, kSharedVersionRecord)) return version;
-  return IsFirstShard(records) ? 1 : 0;
+uint64_t SharedVersion(const Metadata& metadata) {
+  if (const uint64_t version = NumberInItem(metadata, kSharedVersionItem)) return version;
+  return IsFirstShard(metadata) ? 1 : 0;
 }
 
 std::string EncodeSharedState(keyspace::Keyspace& keyspace) {
@@ -531,8 +531,8 @@ std::optional<std::string_view> TargetOfAlias(std::string_view text) {
   return text.starts_with(kAliasMark) ? std::optional(text.substr(1)) : std::nullopt;
 }
 
-std::string ResolveIndexName(const Records& records, std::string_view name) {
-  const Records::Text text = records.Find(IndexRecord(name));
+std::string ResolveIndexName(const Metadata& metadata, std::string_view name) {
+  const Metadata::Text text = metadata.Find(IndexItemName(name));
   return std::string(text != nullptr ? TargetOfAlias(*text).value_or(name) : name);
 }
 
@@ -561,28 +561,28 @@ std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded
   return WithSettings({}, *settings, keyspace::kNewestFeatureLevel);
 }
 
-void RecordConfiguredSettings(Records& records, const keyspace::KeyspaceOptions& options) {
-  records.Set(kConfiguredSettingsRecord, EncodeSettings(options));
+void RecordConfiguredSettings(Metadata& metadata, const keyspace::KeyspaceOptions& options) {
+  metadata.Set(kConfiguredSettingsItem, EncodeSettings(options));
 }
 
-std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Records& records) {
-  const Records::Text text = records.Find(kConfiguredSettingsRecord);
+std::optional<keyspace::KeyspaceOptions> RecordedSettings(const Metadata& metadata) {
+  const Metadata::Text text = metadata.Find(kConfiguredSettingsItem);
   return text != nullptr ? DecodeSettings(*text) : std::nullopt;
 }
 
-bool HoldsOnlyConfiguration(const Records& records) {
-  const Records::Text listed = records.Find(acl::kNamesInFile);
+bool HoldsOnlyConfiguration(const Metadata& metadata) {
+  const Metadata::Text listed = metadata.Find(acl::kNamesInFile);
   const std::string users = (listed != nullptr ? *listed : std::string()) + " ";
-  return std::ranges::all_of(records.Freeze(), [&users](const auto& record) {
-    const std::string& name = record.first;
-    if (name.starts_with(acl::kUserRecords)) {
-      const std::string user = name.substr(acl::kUserRecords.size());
+  return std::ranges::all_of(metadata.Freeze(), [&users](const auto& item) {
+    const std::string& name = item.first;
+    if (name.starts_with(acl::kUserItems)) {
+      const std::string user = name.substr(acl::kUserItems.size());
       // A configuration that lacks the default user implies an open one.
       return users.find(" " + user + " ") != std::string::npos ||
-             (user == acl::kDefaultUser && *record.second == acl::EncodeUser(acl::OpenUser()));
+             (user == acl::kDefaultUser && *item.second == acl::EncodeUser(acl::OpenUser()));
     }
-    return name == kConfiguredSettingsRecord || name == acl::kNamesInFile ||
-           name == acl::kPasswordFileRecord;
+    return name == kConfiguredSettingsItem || name == acl::kNamesInFile ||
+           name == acl::kPasswordFileItem;
   });
 }
 
@@ -599,32 +599,32 @@ bool IsSharedChange(const std::vector<std::string>& args) {
          CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
 }
 
-std::string EncodeUsers(const Records& records) {
-  Records::Frozen users;
-  const auto add = [&users](std::string_view name, const Records::Text& text) {
+std::string EncodeUsers(const Metadata& metadata) {
+  Metadata::Frozen users;
+  const auto add = [&users](std::string_view name, const Metadata::Text& text) {
     users.emplace_back(name, text);
   };
-  records.ForEach(kSharedVersionRecord, add);
-  records.ForEach(kAllUserRecords, add);
-  return Records::Encode(users);
+  metadata.ForEach(kSharedVersionItem, add);
+  metadata.ForEach(kAllUserItems, add);
+  return Metadata::Encode(users);
 }
 
-Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add) {
-  Records kept;
+Status InstallEncodedUsers(Metadata& metadata, std::string_view encoded, bool add) {
+  Metadata kept;
   KIWI_RETURN_IF_ERROR(kept.Load(encoded));
   const std::vector<SharedUser> users = CaptureUsers(kept);
   if (!std::ranges::all_of(users, &SharedUser::Valid))
     return {StatusCode::kCorruption, "the record of a user is malformed"};
-  for (const SharedUser& present : CaptureUsers(records)) {
+  for (const SharedUser& present : CaptureUsers(metadata)) {
     if (!add && present.name != acl::kDefaultUser && FindSharedUser(users, present.name) == nullptr)
-      acl::DeleteUser(records, present.name);
+      acl::DeleteUser(metadata, present.name);
   }
-  const std::string default_record = std::string(acl::kUserRecords).append(acl::kDefaultUser);
+  const std::string default_item = std::string(acl::kUserItems).append(acl::kDefaultUser);
   for (const auto& [name, text] : kept.Freeze()) {
-    const bool lifts_password = add && name == default_record && records.Find(name) != nullptr &&
+    const bool lifts_password = add && name == default_item && metadata.Find(name) != nullptr &&
                                 *text == acl::EncodeUser(acl::OpenUser());
-    const bool known = name == kSharedVersionRecord || name.starts_with(kAllUserRecords);
-    if (known && !lifts_password && name != acl::kDeletedUsersRecord) records.Set(name, *text);
+    const bool known = name == kSharedVersionItem || name.starts_with(kAllUserItems);
+    if (known && !lifts_password && name != acl::kDeletedUsersItem) metadata.Set(name, *text);
   }
   return {};
 }
@@ -638,7 +638,7 @@ std::string EncodeDefinitions(keyspace::Keyspace& keyspace) {
   if (!keyspace.options().settled) return {};
   Definitions definitions{.state = CaptureSharedState(keyspace), .configured = std::nullopt};
   definitions.state.users.clear();
-  if (const Records::Text text = keyspace.records().Find(kConfiguredSettingsRecord))
+  if (const Metadata::Text text = keyspace.metadata().Find(kConfiguredSettingsItem))
     definitions.configured = *text;
   return kiwi::Encode(definitions);
 }
@@ -647,29 +647,29 @@ std::vector<std::string> MakeKeepDefinitionsCommand(std::string encoded) {
   return {std::string(kKeepDefinitionsCommand), std::move(encoded)};
 }
 
-void CopySharedUsers(Records& records, Args args) {
+void CopySharedUsers(Metadata& metadata, Args args) {
   if (args.size() != 3) return;
-  if (args[0] == kKeepUsersCommand) (void)KeepUsers(records, args);
+  if (args[0] == kKeepUsersCommand) (void)KeepUsers(metadata, args);
   uint64_t version = 0;
   if (args[0] != kSharedCopyCommand || !ParseUint64(args[1], &version) ||
-      version <= SharedVersion(records))
+      version <= SharedVersion(metadata))
     return;
   if (const auto state = kiwi::Decode<SharedState>(args[2]))
-    InstallUsers(records, state->users, version);
+    InstallUsers(metadata, state->users, version);
 }
 
 Family SharedStateCommands() { return {Group::kCluster, kSharedStateCommands}; }
 
-void ApplyUserChange(Args args, keyspace::Records& records) {
+void ApplyUserChange(Args args, keyspace::Metadata& metadata) {
   std::string unused;
   resp::ReplyWriter reply(&unused, 2);
-  acl::ApplyUsersCommand(records, args, reply);
-  CopySharedUsers(records, args);
+  acl::ApplyUsersCommand(metadata, args, reply);
+  CopySharedUsers(metadata, args);
 }
 
-void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records) {
+void ApplyUserChange(const std::vector<std::string>& command, keyspace::Metadata& metadata) {
   const std::vector<std::string_view> args(command.begin(), command.end());
-  ApplyUserChange(Args(args), records);
+  ApplyUserChange(Args(args), metadata);
 }
 
 }  // namespace kiwi::commands

@@ -18,13 +18,13 @@
 #include "base/status.h"
 #include "commands/core/command.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::commands {
 
-// The name of the record that holds the shard's encoded state (cluster/shards/core/state.h). The
-// record does not exist in an unsharded cluster.
-inline constexpr std::string_view kShardRecord = "shard:state";
+// The name of the metadata item that holds the shard's encoded state (cluster/shards/core/state.h).
+// The item does not exist in an unsharded cluster.
+inline constexpr std::string_view kShardItem = "shard:state";
 // The flags of the internal commands that change the shared state or the state of a shard.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 // Replies with OK, with TRYAGAIN for kBusy, or with ERR.
@@ -34,22 +34,23 @@ void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status);
 // already has that version or a later one.
 inline constexpr std::string_view kSharedCopyCommand = "_shared-copy";
 
-// The name of the record that holds the shared state's version, in decimal. On the first shard, the
-// record does not exist until the state first changes.
-inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
+// The name of the metadata item that holds the shared state's version, in decimal. On the first
+// shard, the item does not exist until the state first changes.
+inline constexpr std::string_view kSharedVersionItem = "shard:shared";
 
 // Returns the version of this shard's shared state, which never decreases. It is at least 1 on the
 // first shard. It is 0 on a shard that has no copy yet, and in an unsharded cluster. The caller
 // must hold at least one stripe lock.
-uint64_t SharedVersion(const keyspace::Records& records);
+uint64_t SharedVersion(const keyspace::Metadata& metadata);
 // Encodes the shared state as the <state> argument of kSharedCopyCommand. The caller must hold at
 // least one stripe lock.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(uint64_t version, std::string state);
 
-// The name prefix of the records that define search indexes. Only src/search interprets their text.
-inline constexpr std::string_view kIndexRecords = "index:";
+// The name prefix of the metadata items that define search indexes. Only src/search interprets
+// their text.
+inline constexpr std::string_view kIndexItems = "index:";
 // The forms of this write reply like the commands that send them:
 //
 //   _index name definition                 FT.CREATE
@@ -62,18 +63,18 @@ inline constexpr std::string_view kIndexRecords = "index:";
 // name of a drop or an alias change. The write then fails with TRYAGAIN if it names an index whose
 // definition has another Checksum64.
 inline constexpr std::string_view kIndexCommand = "_index";
-// An alias is a record among those of the indexes, and counts as one. Returns nullopt for the text
-// of a definition.
+// An alias is a metadata item among those of the indexes, and counts as one. Returns nullopt for
+// the text of a definition.
 std::optional<std::string_view> TargetOfAlias(std::string_view text);
 // Returns the name of the index for which an alias stands. Returns any other name as it is.
-std::string ResolveIndexName(const keyspace::Records& records, std::string_view name);
+std::string ResolveIndexName(const keyspace::Metadata& metadata, std::string_view name);
 inline constexpr size_t kIndexesMax = 1000;
 // The reply to a user who may not access all keys that an index can cover.
 inline constexpr std::string_view kIndexDeniedError =
     "NOPERM No permissions to access all keys of the index";
 
-// Returns true if there are no records but those of the configured settings and ACL users.
-bool HoldsOnlyConfiguration(const keyspace::Records& records);
+// Returns true if there are no metadata items but those of the configured settings and ACL users.
+bool HoldsOnlyConfiguration(const keyspace::Metadata& metadata);
 
 // `_events (ADD | DEL) rule` takes an encoded keyspace::EventRule, and replies like EVENTS.
 inline constexpr std::string_view kEventsCommand = "_events";
@@ -100,21 +101,23 @@ std::vector<std::string> MakeRecordConfigCommand(const keyspace::KeyspaceOptions
 std::string EncodeSettings(const keyspace::KeyspaceOptions& options);
 std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded);
 
-// These write and read the record of the values on which the configuration files last agreed
-// (cluster/membership/cluster_config.h).
-void RecordConfiguredSettings(keyspace::Records& records, const keyspace::KeyspaceOptions& options);
-std::optional<keyspace::KeyspaceOptions> RecordedSettings(const keyspace::Records& records);
+// These write and read the metadata item with the values on which the configuration files last
+// agreed (cluster/membership/cluster_config.h).
+void RecordConfiguredSettings(keyspace::Metadata& metadata,
+                              const keyspace::KeyspaceOptions& options);
+std::optional<keyspace::KeyspaceOptions> RecordedSettings(const keyspace::Metadata& metadata);
 
 // Returns true if `args` is a well-formed internal write that carries a client's change to the
 // shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
-// Encodes the records that hold the ACL users and the shared state's version. The caller must hold
-// at least one stripe lock.
-std::string EncodeUsers(const keyspace::Records& records);
+// Encodes the metadata items that hold the ACL users and the shared state's version. The caller
+// must hold at least one stripe lock.
+std::string EncodeUsers(const keyspace::Metadata& metadata);
 // Replaces the ACL users and their version with those in `encoded`, a result of EncodeUsers. If
 // `add` is true, existing users that are not in `encoded` are kept, and an existing default user is
 // never replaced by one that needs no password.
-Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
+Status InstallEncodedUsers(keyspace::Metadata& metadata, std::string_view encoded,
+                           bool add = false);
 // Returns the command that installs the ACL users from `encoded` in a recovered cluster, as
 // InstallEncodedUsers does. The command has no effect on a shard whose shared state has a later
 // version.
@@ -127,12 +130,12 @@ std::string EncodeDefinitions(keyspace::Keyspace& keyspace);
 // cluster.
 std::vector<std::string> MakeKeepDefinitionsCommand(std::string encoded);
 
-// Applies part of a `_shared-copy` or `_keep-users` command to `records`: only the ACL users and
+// Applies part of a `_shared-copy` or `_keep-users` command to `metadata`: only the ACL users and
 // the version. Ignores other commands.
-void CopySharedUsers(keyspace::Records& records, Args args);
+void CopySharedUsers(keyspace::Metadata& metadata, Args args);
 
-// Applies a logged command to `records` if it changes ACL users, and ignores it otherwise.
-void ApplyUserChange(Args args, keyspace::Records& records);
-void ApplyUserChange(const std::vector<std::string>& command, keyspace::Records& records);
+// Applies a logged command to `metadata` if it changes ACL users, and ignores it otherwise.
+void ApplyUserChange(Args args, keyspace::Metadata& metadata);
+void ApplyUserChange(const std::vector<std::string>& command, keyspace::Metadata& metadata);
 
 }  // namespace kiwi::commands

@@ -212,7 +212,7 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index, uint64_t
   return reply;
 }
 
-// Keeps the cluster's record of the archive current. It outlives the Writer, so that it can report
+// Keeps the cluster's state of the archive current. It outlives the Writer, so that it can report
 // the failure of one. Not thread-safe.
 class ArchiveReporter {
  public:
@@ -220,13 +220,13 @@ class ArchiveReporter {
   ArchiveReporter(std::string location, ArchiveSource* source, Clock* clock)
       : location_(std::move(location)), source_(*source), clock_(clock) {}
 
-  // Returns kMismatch if the cluster's record in a reply to RAFT.ARCHIVE FETCH describes another
-  // archive. Otherwise the first call for a generation continues from that record.
+  // Returns kMismatch if the cluster's metadata item in a reply to RAFT.ARCHIVE FETCH describes
+  // another archive. Otherwise the first call for a generation continues from that item.
   Status Resume(const backup::Manifest& manifest, const Value& fetched) {
     const backup::ArchiveState recorded =
         Decode<backup::ArchiveState>(fetched["report"].text).value_or(backup::ArchiveState());
     if (!recorded.location.empty() && !Describes(recorded, manifest)) {
-      generation_ = 0;  // Not even the failure may overwrite the record.
+      generation_ = 0;  // Not even the failure may overwrite the item.
       return {StatusCode::kMismatch, backup::SecondArchiveError(recorded)};
     }
     if (std::exchange(generation_, manifest.generation) == manifest.generation) return {};
@@ -276,7 +276,8 @@ class ArchiveReporter {
 
  private:
   // Paths prove little: an archive can move, and two machines can have the same path. But only
-  // stored entries are reported, so an archive that ends before the record is not the recorded one.
+  // stored entries are reported, so an archive that ends before the reported position is another
+  // one.
   bool Describes(const backup::ArchiveState& recorded, const backup::Manifest& manifest) const {
     const std::vector<backup::Backup>& backups = manifest.backups;
     const bool reaches =

@@ -290,8 +290,8 @@ void DataDir::FindSurvivingCheckpoint(const StateOptions& options) {
     KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
     KIWI_ASSIGN_OR_RETURN(const auto host,
                           DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
-    KIWI_ASSIGN_OR_RETURN(std::string records, ReadRecords(*file));
-    return SurvivingCheckpoint{options, name, host.meta, std::move(records)};
+    KIWI_ASSIGN_OR_RETURN(std::string metadata, ReadMetadata(*file));
+    return SurvivingCheckpoint{options, name, host.meta, std::move(metadata)};
   };
   for (const std::string& name : ListStateDirs(options.data_dir)) {
     Result<SurvivingCheckpoint> found = read(name);
@@ -465,7 +465,7 @@ Status DataDir::AdoptCheckpoint(const DataDirOptions& options,
       const keyspace::StripeLock lock(*loaded_.keyspace, keyspace::StripeSet::All(),
                                       keyspace::LockMode::kExclusive);
       if (bootstraps() && !identity_.donates() && loaded_.keyspace->settled())
-        commands::RecordConfiguredSettings(loaded_.keyspace->records(), options.keyspace);
+        commands::RecordConfiguredSettings(loaded_.keyspace->metadata(), options.keyspace);
       if (persistent_) {
         loaded_.checkpointer->Begin(
             {loaded_index_, EncodeCheckpointHost({host.meta, loaded_.entry_time})});
@@ -561,9 +561,9 @@ Status DataDir::BeginGeneration() {
 
 // --- Data that survived damage ---
 
-Status DataDir::LoadSurvivingRecords() {
+Status DataDir::LoadSurvivingMetadata() {
   if (surviving_checkpoint_) {
-    KIWI_RETURN_IF_ERROR(surviving_.records.Load(surviving_checkpoint_->records));
+    KIWI_RETURN_IF_ERROR(surviving_.metadata.Load(surviving_checkpoint_->metadata));
     surviving_.term = surviving_checkpoint_->meta.term;
     surviving_.index = surviving_checkpoint_->meta.index;
   }
@@ -571,7 +571,7 @@ Status DataDir::LoadSurvivingRecords() {
     const Result<std::string> users =
         storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
     KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + kLogSummaryFileName));
-    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(surviving_.records, *users));
+    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(surviving_.metadata, *users));
     surviving_.term = summary_.users_term;
     surviving_.index = summary_.users_index;
   }
@@ -579,7 +579,7 @@ Status DataDir::LoadSurvivingRecords() {
   // of the cluster's first log entry, which replace them.
   if (identity_.token && surviving_.index < identity_.first_commit.value_or(0)) {
     for (const auto& command : identity_.token->commands)
-      commands::ApplyUserChange(command, surviving_.records);
+      commands::ApplyUserChange(command, surviving_.metadata);
   }
   return {};
 }

@@ -36,7 +36,7 @@
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "raft/core/storage.h"
 #include "raft/identity/view.h"
 #include "raft/log/durable_log.h"
@@ -106,12 +106,12 @@ class DataDir {
 
   // Returns true if lost or damaged data have been detected, and the node has not caught up yet.
   bool repairing() const { return repairing_.load(); }
-  // Loads the records that surviving_records() returns. Call this after Open if repairing() is
-  // true, before other threads start.
-  Status LoadSurvivingRecords();
-  // Returns the keyspace records that survived disk damage: those of the surviving checkpoint,
+  // Loads the metadata items that surviving_metadata() returns. Call this after Open if repairing()
+  // is true, before other threads start.
+  Status LoadSurvivingMetadata();
+  // Returns the items that survived disk damage: those of the surviving checkpoint,
   // updated with the newest known ACL users.
-  const keyspace::Records& surviving_records() const { return surviving_.records; }
+  const keyspace::Metadata& surviving_metadata() const { return surviving_.metadata; }
   // Opens the state directory of the newest checkpoint that survived damage. Returns
   // kInvalidArgument if there is none.
   Result<std::shared_ptr<StateStore>> OpenSurvivingCheckpoint() const;
@@ -241,12 +241,12 @@ class DataDir {
     StateOptions options;
     std::string name;
     raft::SnapshotMeta meta;
-    std::string records;
+    std::string metadata;
   };
   std::optional<SurvivingCheckpoint> surviving_checkpoint_;
   struct {
-    keyspace::Records records;
-    raft::Term term = 0;  // `term` and `index` give the log position of the ACL users in `records`.
+    keyspace::Metadata metadata;
+    raft::Term term = 0;  // With `index`, the log position of the ACL users in `metadata`.
     raft::LogIndex index = 0;
   } surviving_;
   bool persistent_ = true;                     // False in the cache mode.

@@ -34,10 +34,10 @@ Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_
   return Status(StatusCode::kCorruption, "checkpoint with an unreadable Raft part");
 }
 
-Result<std::string> ReadRecords(const keyspace::CheckpointFile& file) {
+Result<std::string> ReadMetadata(const keyspace::CheckpointFile& file) {
   KIWI_ASSIGN_OR_RETURN(const auto runs, file.Runs());
   for (const keyspace::CheckpointFile::Run& run : runs) {
-    if (run.kind == keyspace::BlockKind::kRecords) return file.ReadAll(run);
+    if (run.kind == keyspace::BlockKind::kMetadata) return file.ReadAll(run);
   }
   return std::string();
 }

@@ -41,8 +41,8 @@ struct CheckpointHost {
 
 std::string EncodeCheckpointHost(const CheckpointHost& host);
 Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes);
-// Returns the encoded keyspace::Records in the file, or an empty string.
-Result<std::string> ReadRecords(const keyspace::CheckpointFile& file);
+// Returns the encoded keyspace::Metadata in the file, or an empty string.
+Result<std::string> ReadMetadata(const keyspace::CheckpointFile& file);
 
 inline constexpr char kFirstStateDir[] = "state";
 // This file in a state directory marks its data as diverged.

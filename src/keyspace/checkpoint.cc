@@ -133,7 +133,7 @@ class CheckpointWriter final : public ObjectSaver {
   std::vector<std::shared_ptr<Database>> databases_;
   std::unordered_map<uint32_t, uint32_t> places_;  // database id to index in databases_
   StoredMeta meta_;
-  Records::Frozen records_;
+  Metadata::Frozen metadata_;
   ScriptStore::State scripts_;
   RecentChanges recent_changes_;
   ColdStore* pinned_ = nullptr;  // null without tiering
@@ -206,7 +206,7 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
     }
     meta_.databases.push_back({.keys = keys, .swapped_at = impl_.swapped_at[i]});
   }
-  records_ = impl_.records.Freeze();
+  metadata_ = impl_.metadata.Freeze();
   scripts_ = impl_.scripts.Capture();
   for (Uploads::Image& upload : impl_.uploads.Capture(keyspace_)) {
     MutexLock lock(waiting_mu_);
@@ -335,8 +335,8 @@ Status CheckpointWriter::Write() {
     out_ = std::make_unique<BlockWriter>(std::move(file), meta_.id);
     KIWI_RETURN_IF_ERROR(Append(BlockKind::kMeta, EncodeMeta(meta_)));
     KIWI_RETURN_IF_ERROR(Append(BlockKind::kChanges, recent_changes_.Encode()));
-    if (!records_.empty()) {
-      KIWI_RETURN_IF_ERROR(Append(BlockKind::kRecords, Records::Encode(records_)));
+    if (!metadata_.empty()) {
+      KIWI_RETURN_IF_ERROR(Append(BlockKind::kMetadata, Metadata::Encode(metadata_)));
     }
     if (!scripts_.empty()) {
       KIWI_RETURN_IF_ERROR(Append(BlockKind::kScripts, ScriptStore::Encode(scripts_)));
@@ -529,7 +529,7 @@ void CheckpointWriter::Forget() {
   places_.clear();
   meta_ = {};
   recent_changes_ = {};
-  records_.clear();
+  metadata_.clear();
   scripts_ = {};
   if (pinned_ != nullptr) std::exchange(pinned_, nullptr)->Unpin();
   // Declared before the lock so that the images are destroyed after it is released: an image's
@@ -623,9 +623,9 @@ Status Checkpointer::Reload(int threads) {
   KIWI_RETURN_IF_ERROR(CheckpointLoader(&loaded, file->get()).Load(threads));
   const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);
   MutexLock lock(impl_->mu);
-  const auto records = [](const Keyspace& of) { return Records::Encode(of.records().Freeze()); };
+  const auto metadata = [](const Keyspace& of) { return Metadata::Encode(of.metadata().Freeze()); };
   if (impl_->phase != Impl::Phase::kIdle || loaded.Digest(0) != impl_->keyspace->Digest(0) ||
-      records(loaded) != records(*impl_->keyspace)) {
+      metadata(loaded) != metadata(*impl_->keyspace)) {
     return changed();
   }
   impl_->keyspace->TakeContents(loaded);

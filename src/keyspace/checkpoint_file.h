@@ -110,7 +110,7 @@ enum class BlockKind : uint8_t {
   kMeta = 'M',        // exactly one; the first block
   kCells = 'C',       // only in the backups of 0.10, and skipped
   kChanges = 'W',     // RecentChanges (watch.h)
-  kRecords = 'R',     // records.h
+  kMetadata = 'R',    // metadata.h
   kPages = 'P',       // see AppendPage
   kValues = 'V',      // values that are not in a page, each after its object's head
   kLargeValue = 'L',  // one large value, spanning several blocks

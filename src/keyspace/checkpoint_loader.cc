@@ -81,8 +81,8 @@ Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
   if (run.kind == BlockKind::kChanges) return LoadChanges(run);
   if (run.kind == BlockKind::kScripts) return LoadScripts(run);
   if (run.kind == BlockKind::kUpload) return LoadUpload(run);
-  KIWI_ASSIGN_OR_RETURN(const std::string records, file_.ReadAll(run));
-  return impl_.records.Load(records).WithContext("checkpoint");
+  KIWI_ASSIGN_OR_RETURN(const std::string metadata, file_.ReadAll(run));
+  return impl_.metadata.Load(metadata).WithContext("checkpoint");
 }
 
 // Applies the checkpoint's seed, settings and other metadata.

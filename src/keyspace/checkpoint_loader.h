@@ -48,7 +48,7 @@ class CheckpointLoader {
   void EmptyDatabases();
   Status LoadKeys(const CheckpointFile::Run& run);
   // Loads a run of blocks that holds something other than keys: the recent changes, scripts, an
-  // upload or records (records.h).
+  // upload or metadata items (metadata.h).
   Status LoadOther(const CheckpointFile::Run& run);
   Status LoadChanges(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);

@@ -194,7 +194,7 @@ bool Db::Copy(std::string_view from, Db& to_db, std::string_view to) {
 
 namespace {
 
-constexpr std::string_view kLastFlushRecord = "shard:last-flush";
+constexpr std::string_view kLastFlushItem = "shard:last-flush";
 
 // A call of Scan returns early once it has skipped this many expired keys.
 constexpr size_t kScanPassMax = 4096;
@@ -280,12 +280,12 @@ void Db::Clear() {
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
   impl.lazy_free.Discard(std::move(dropped));
   if (auto* const watch = impl.slot_watch.listener()) watch->OnKeysReplaced();
-  if (impl.slots.sharded()) impl.records.Set(kLastFlushRecord, std::to_string(access_.log_index));
+  if (impl.slots.sharded()) impl.metadata.Set(kLastFlushItem, std::to_string(access_.log_index));
   impl.RaiseDatabaseChange(index_);
 }
 
 uint64_t Db::last_flush() const {
-  const Records::Text text = keyspace_.records().Find(kLastFlushRecord);
+  const Metadata::Text text = keyspace_.metadata().Find(kLastFlushItem);
   uint64_t index = 0;
   return text != nullptr && ParseUint64(*text, &index) ? index : 0;
 }

@@ -9,8 +9,8 @@
 
 namespace kiwi::keyspace {
 
-std::string EventRule::RecordName(uint32_t db, std::string_view stream) {
-  return std::string(kEventRuleRecords) + std::to_string(db) + ":" + std::string(stream);
+std::string EventRule::ItemName(uint32_t db, std::string_view stream) {
+  return std::string(kEventRuleItems) + std::to_string(db) + ":" + std::string(stream);
 }
 
 bool EventRule::StaysInSlot() const {
@@ -41,19 +41,19 @@ uint64_t EventRule::RetainedLength(const Stream& entries, uint64_t added) const 
   return length - entries.Count(acknowledged);
 }
 
-std::string EventLoss::RecordName(uint32_t db, std::string_view stream) {
-  return std::string(kEventLossRecords) + std::to_string(db) + ":" + std::string(stream);
+std::string EventLoss::ItemName(uint32_t db, std::string_view stream) {
+  return std::string(kEventLossItems) + std::to_string(db) + ":" + std::string(stream);
 }
 
-EventLoss EventLoss::Read(const Records& records, uint32_t db, std::string_view stream) {
-  const Records::Text text = records.Find(RecordName(db, stream));
+EventLoss EventLoss::Read(const Metadata& metadata, uint32_t db, std::string_view stream) {
+  const Metadata::Text text = metadata.Find(ItemName(db, stream));
   return text == nullptr ? EventLoss() : Decode<EventLoss>(*text).value_or(EventLoss());
 }
 
-void EventLoss::Add(Records& records, const EventRule& rule, uint64_t count, Reason reason) {
+void EventLoss::Add(Metadata& metadata, const EventRule& rule, uint64_t count, Reason reason) {
   if (count == 0) return;
-  const EventLoss sum = {Read(records, rule.db, rule.stream).count + count, reason};
-  records.Set(RecordName(rule.db, rule.stream), Encode(sum));
+  const EventLoss sum = {Read(metadata, rule.db, rule.stream).count + count, reason};
+  metadata.Set(ItemName(rule.db, rule.stream), Encode(sum));
 }
 
 uint64_t EstimateUnacknowledged(const Stream& stream) {
@@ -83,15 +83,15 @@ uint64_t CountUnacknowledged(const Stream& stream, StreamId last) {
   return most;
 }
 
-std::vector<EventRule> ReadEventRules(const Records& records) {
+std::vector<EventRule> ReadEventRules(const Metadata& metadata) {
   std::vector<EventRule> rules;
-  records.ForEach(kEventRuleRecords, [&rules](std::string_view, const Records::Text& text) {
+  metadata.ForEach(kEventRuleItems, [&rules](std::string_view, const Metadata::Text& text) {
     if (std::optional<EventRule> rule = Decode<EventRule>(*text)) rules.push_back(*std::move(rule));
   });
   return rules;
 }
 
-EventRules::EventRules(Records* records) : records_(*records) { records->AddListener(this); }
+EventRules::EventRules(Metadata* metadata) : metadata_(*metadata) { metadata->AddListener(this); }
 
 const EventRule* EventRules::Find(int db, std::string_view stream) const {
   for (const EventRule& rule : *list_) {
@@ -100,12 +100,12 @@ const EventRule* EventRules::Find(int db, std::string_view stream) const {
   return nullptr;
 }
 
-void EventRules::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name.starts_with(kEventRuleRecords)) OnRecordsReplaced();
+void EventRules::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {
+  if (name.starts_with(kEventRuleItems)) OnMetadataReplaced();
 }
 
-void EventRules::OnRecordsReplaced() {
-  list_ = std::make_shared<const std::vector<EventRule>>(ReadEventRules(records_));
+void EventRules::OnMetadataReplaced() {
+  list_ = std::make_shared<const std::vector<EventRule>>(ReadEventRules(metadata_));
   StripeSet stripes;
   for (const EventRule& rule : *list_) stripes.AddKey(rule.stream);
   stripes_.store(stripes, std::memory_order_release);

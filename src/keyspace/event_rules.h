@@ -1,5 +1,5 @@
-// The rules of durable events (docs/guides/events.md). Each is a record, so all nodes agree on them
-// at each log index. request/event_appender.h carries them out.
+// The rules of durable events (docs/guides/events.md). Each is a metadata item, so all nodes agree
+// on them at each log index. request/event_appender.h carries them out.
 #pragma once
 
 #include <atomic>
@@ -12,20 +12,20 @@
 #include <vector>
 
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/types/stream_id.h"
 
 namespace kiwi::keyspace {
 
 class Stream;
 
-inline constexpr std::string_view kEventRuleRecords = "events:";
-inline constexpr std::string_view kEventLossRecords = "events-lost:";
+inline constexpr std::string_view kEventRuleItems = "events:";
+inline constexpr std::string_view kEventLossItems = "events-lost:";
 
 struct EventRule {
   static constexpr size_t kTextBytesMax = 4096;  // An entry cuts its key and value here.
 
-  static std::string RecordName(uint32_t db, std::string_view stream);
+  static std::string ItemName(uint32_t db, std::string_view stream);
   // Returns true if every key with the prefix is in the slot of the stream, as shards require.
   bool StaysInSlot() const;
   // Returns null if the stream is missing, or of another type. Requires its stripe lock.
@@ -47,15 +47,15 @@ struct EventRule {
   bool values = false;  // An entry for an expired string has its value.
 };
 
-// The events that a rule has lost on this shard since the last EVENTS RESET. It is a record, so
-// that it outlasts restarts and failovers.
+// The events that a rule has lost on this shard since the last EVENTS RESET. It is a metadata item,
+// so that it outlasts restarts and failovers.
 struct EventLoss {
   enum class Reason : uint8_t { kMemory, kLargeWrite, kDeleted, kAppendFailed };
 
-  static std::string RecordName(uint32_t db, std::string_view stream);
-  static EventLoss Read(const Records& records, uint32_t db, std::string_view stream);
+  static std::string ItemName(uint32_t db, std::string_view stream);
+  static EventLoss Read(const Metadata& metadata, uint32_t db, std::string_view stream);
   // Only the applier may call this. Does nothing if `count` is 0.
-  static void Add(Records& records, const EventRule& rule, uint64_t count, Reason reason);
+  static void Add(Metadata& metadata, const EventRule& rule, uint64_t count, Reason reason);
 
   static auto Fields(auto& l) { return std::tie(l.count, l.reason); }
 
@@ -68,16 +68,16 @@ struct EventLoss {
 uint64_t EstimateUnacknowledged(const Stream& stream);
 uint64_t CountUnacknowledged(const Stream& stream, StreamId last);
 
-// Returns the rules in the order of their records' names.
-std::vector<EventRule> ReadEventRules(const Records& records);
+// Returns the rules in the order of their metadata items' names.
+std::vector<EventRule> ReadEventRules(const Metadata& metadata);
 
-// Mirrors the records.
-class EventRules final : public RecordListener {
+// Mirrors the items.
+class EventRules final : public MetadataListener {
  public:
   using List = std::shared_ptr<const std::vector<EventRule>>;
 
-  // `records` must outlive this object.
-  explicit EventRules(Records* records);
+  // `metadata` must outlive this object.
+  explicit EventRules(Metadata* metadata);
 
   // Returns the stripes of the rules' streams, which any write may change. Thread-safe.
   StripeSet stripes() const { return stripes_.load(std::memory_order_acquire); }
@@ -87,10 +87,10 @@ class EventRules final : public RecordListener {
   bool IsStream(int db, std::string_view key) const { return Find(db, key) != nullptr; }
 
  private:
-  void OnRecordChanged(std::string_view name, const std::string* text) override;
-  void OnRecordsReplaced() override;
+  void OnMetadataChanged(std::string_view name, const std::string* text) override;
+  void OnMetadataReplaced() override;
 
-  const Records& records_;
+  const Metadata& metadata_;
   List list_ = std::make_shared<const std::vector<EventRule>>();
   std::atomic<StripeSet> stripes_{StripeSet()};
 };

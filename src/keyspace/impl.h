@@ -17,7 +17,7 @@
 #include "keyspace/import_mode.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/lazy_free.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
 #include "keyspace/watch.h"
@@ -84,10 +84,10 @@ struct Keyspace::Impl {
   ScriptStore scripts;
   // Settings are written atomically, so they can be read without a stripe lock.
   KeyspaceOptions options;
-  Records records;
-  SlotStates slots{&records};
-  ImportMode import_mode{&records};
-  EventRules event_rules{&records};
+  Metadata metadata;
+  SlotStates slots{&metadata};
+  ImportMode import_mode{&metadata};
+  EventRules event_rules{&metadata};
   EventListener* events = nullptr;  // only for the applier
   SlotWatch slot_watch;
   Uploads uploads{*this};

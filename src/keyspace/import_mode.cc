@@ -5,26 +5,26 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr std::string_view kImportRecord = "import";
+constexpr std::string_view kImportItem = "import";
 
 }  // namespace
 
-ImportRecord ImportRecord::Read(const Records& records) {
-  const Records::Text text = records.Find(kImportRecord);
-  return text == nullptr ? ImportRecord() : Decode<ImportRecord>(*text).value_or(ImportRecord());
+ImportItem ImportItem::Read(const Metadata& metadata) {
+  const Metadata::Text text = metadata.Find(kImportItem);
+  return text == nullptr ? ImportItem() : Decode<ImportItem>(*text).value_or(ImportItem());
 }
 
-void ImportRecord::Write(Records& records) const { records.Set(kImportRecord, Encode(*this)); }
+void ImportItem::Write(Metadata& metadata) const { metadata.Set(kImportItem, Encode(*this)); }
 
-ImportMode::ImportMode(Records* records) : records_(*records) { records->AddListener(this); }
+ImportMode::ImportMode(Metadata* metadata) : metadata_(*metadata) { metadata->AddListener(this); }
 
-void ImportMode::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name == kImportRecord) OnRecordsReplaced();
+void ImportMode::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == kImportItem) OnMetadataReplaced();
 }
 
-void ImportMode::OnRecordsReplaced() {
-  const ImportRecord record = ImportRecord::Read(records_);
-  id_ = record.state == ImportRecord::State::kRunning ? record.id : 0;
+void ImportMode::OnMetadataReplaced() {
+  const ImportItem item = ImportItem::Read(metadata_);
+  id_ = item.state == ImportItem::State::kRunning ? item.id : 0;
 }
 
 }  // namespace kiwi::keyspace

@@ -189,8 +189,8 @@ DocumentListener* Keyspace::document_listener() const {
   return impl_->documents.load(std::memory_order_relaxed);
 }
 void Keyspace::set_document_listener(DocumentListener* listener) { impl_->documents = listener; }
-Records& Keyspace::records() { return impl_->records; }
-const Records& Keyspace::records() const { return impl_->records; }
+Metadata& Keyspace::metadata() { return impl_->metadata; }
+const Metadata& Keyspace::metadata() const { return impl_->metadata; }
 Uploads& Keyspace::uploads() { return impl_->uploads; }
 WriteChecksum& Keyspace::checksum() { return impl_->checksum; }
 
@@ -235,7 +235,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
   impl_->recent_changes = std::move(from.recent_changes);
   impl_->watches.TouchIf([](int, std::string_view) { return true; });
   if (auto* const watch = impl_->slot_watch.listener()) watch->OnKeysReplaced();
-  impl_->records.TakeFrom(from.records);
+  impl_->metadata.TakeFrom(from.metadata);
   impl_->uploads.TakeFrom(from.uploads);
   if (impl_->listener != nullptr) impl_->listener->OnContentsReplaced();
   for (int db = 0; db < databases(); ++db) impl_->RaiseDatabaseChange(db);

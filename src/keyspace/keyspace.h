@@ -61,7 +61,7 @@ class DueKeys;           // due_keys.h
 class EventListener;     // change.h
 class EventRules;        // event_rules.h
 class FirstReads;        // first_reads.h
-class Records;           // records.h
+class Metadata;          // metadata.h
 class SlotStates;        // slot_states.h
 class SlotWatch;         // change.h
 class Spiller;           // tier/spiller.h
@@ -194,8 +194,8 @@ class Keyspace {
   Status ChangeSettings(const KeyspaceOptions& wanted);
 
   // Replicated name-value pairs outside the databases, such as the ACL users.
-  Records& records();
-  const Records& records() const;
+  Metadata& metadata();
+  const Metadata& metadata() const;
 
   // Returns the id of the running import, or 0 outside import mode (import_mode.h). Thread-safe.
   uint64_t import_id() const;

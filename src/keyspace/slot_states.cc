@@ -9,9 +9,9 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The record holds the version, followed by the run-length encoded slot states. Each run has three
-// values: the state, the log index of the last migration, and the number of slots.
-constexpr std::string_view kSlotStatesRecord = "shard:slots";
+// The metadata item holds the version, followed by the run-length encoded slot states. Each run has
+// three values: the state, the log index of the last migration, and the number of slots.
+constexpr std::string_view kSlotStatesItem = "shard:slots";
 
 std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,
                              const std::vector<uint64_t>& moved_at) {
@@ -26,7 +26,7 @@ std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,
   return text;
 }
 
-// Decodes the record into *table and *moved_at, and returns its version. If the record is
+// Decodes the metadata item into *table and *moved_at, and returns its version. If the item is
 // malformed, the slots that it fails to describe are set to kForeign.
 uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table,
                           std::vector<uint64_t>* moved_at) {
@@ -46,7 +46,7 @@ uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table,
 
 }  // namespace
 
-SlotStates::SlotStates(Records* records) : records_(*records) { records->AddListener(this); }
+SlotStates::SlotStates(Metadata* metadata) : metadata_(*metadata) { metadata->AddListener(this); }
 
 void SlotStates::Set(const Table& table, uint64_t log_index) {
   if (sharded() && table == Copy()) return;
@@ -54,11 +54,11 @@ void SlotStates::Set(const Table& table, uint64_t log_index) {
   for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
     moves[slot] = hides(slot) == IsHidden(table[slot]) ? moved_at(slot) : log_index;
   }
-  records_.Set(kSlotStatesRecord, EncodeSlotStates(version() + 1, table, moves));
+  metadata_.Set(kSlotStatesItem, EncodeSlotStates(version() + 1, table, moves));
 }
 
-void SlotStates::OnRecordChanged(std::string_view name, const std::string* text) {
-  if (name != kSlotStatesRecord || (text == nullptr && !sharded())) return;
+void SlotStates::OnMetadataChanged(std::string_view name, const std::string* text) {
+  if (name != kSlotStatesItem || (text == nullptr && !sharded())) return;
   const Table before = Copy();
   Table table{};
   moved_at_.clear();
@@ -89,8 +89,8 @@ runtime::Future<Status> SlotStates::ChangedSince(uint64_t seen) const {
   return changed;
 }
 
-void SlotStates::OnRecordsReplaced() {
-  OnRecordChanged(kSlotStatesRecord, records_.Find(kSlotStatesRecord).get());
+void SlotStates::OnMetadataReplaced() {
+  OnMetadataChanged(kSlotStatesItem, metadata_.Find(kSlotStatesItem).get());
 }
 
 SlotStates::Table SlotStates::Copy() const {

@@ -1,5 +1,6 @@
 // Tracks which hash slots this keyspace serves. In an unsharded cluster, it serves all of them. The
-// slot states are stored in a record (records.h), so all nodes agree on them at each log index.
+// slot states are stored in a metadata item (metadata.h), so all nodes agree on them at each log
+// index.
 //
 // A slot is hidden if it is kArriving or kForeign. Its keys are stored, checkpointed, digested and
 // counted as memory like all others. But Db does not count, list or sample them, except in its
@@ -21,7 +22,7 @@
 #include "base/mutex.h"
 #include "base/runtime/future.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::keyspace {
 
@@ -37,12 +38,12 @@ constexpr bool IsHidden(SlotState state) { return state >= SlotState::kArriving;
 // One bit for each slot of a stripe.
 using SlotMask = std::bitset<kSlotsPerStripe>;
 
-class SlotStates final : public RecordListener {
+class SlotStates final : public MetadataListener {
  public:
   using Table = std::array<SlotState, kSlotCount>;
 
-  // Loads the states from `records` whenever they change. `records` must outlive this object.
-  explicit SlotStates(Records* records);
+  // Loads the states from `metadata` whenever they change. `metadata` must outlive this object.
+  explicit SlotStates(Metadata* metadata);
 
   // Returns a number that increases whenever a slot's state changes. It is 0 in an unsharded
   // cluster.
@@ -74,11 +75,11 @@ class SlotStates final : public RecordListener {
   runtime::Future<Status> ChangedSince(uint64_t seen) const KIWI_EXCLUDES(mu_);
 
  private:
-  void OnRecordChanged(std::string_view name, const std::string* text) override;
-  void OnRecordsReplaced() override;
+  void OnMetadataChanged(std::string_view name, const std::string* text) override;
+  void OnMetadataReplaced() override;
   Table Copy() const;
 
-  Records& records_;
+  Metadata& metadata_;
   std::atomic<uint64_t> version_{0};
   std::atomic<bool> handing_over_{false};
   std::array<std::atomic<SlotState>, kSlotCount> states_{};

@@ -121,9 +121,9 @@ uint64_t CountRecords(std::string_view records) {
   return count;
 }
 
-bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records,
+bool GuardHolds(const raft::Guard& guard, const keyspace::Metadata& metadata,
                 uint64_t slots_version) {
-  return DigestMatches(guard, acl::UserDigest(records, guard.user), slots_version);
+  return DigestMatches(guard, acl::UserDigest(metadata, guard.user), slots_version);
 }
 
 Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
@@ -263,9 +263,9 @@ bool Applier::ApplyOwn(raft::Proposal* proposal) {
 
 bool Applier::ApplyInternal(InternalWrite& write) {
   if (const std::optional<raft::Guard> guard = write.guard();
-      guard && !GuardHolds(*guard, records(), /*slots_version=*/0)) {
+      guard && !GuardHolds(*guard, metadata(), /*slots_version=*/0)) {
     ++progress_.ordinal;
-    write.Skipped(acl::UserDigest(records(), guard->user));
+    write.Skipped(acl::UserDigest(metadata(), guard->user));
     return true;
   }
   const std::vector<std::string_view> args(write.args().begin(), write.args().end());
@@ -287,10 +287,10 @@ bool Applier::ApplyInternal(InternalWrite& write) {
 }
 
 uint64_t Applier::DigestOfUser(std::string_view user) {
-  const keyspace::Records& all = records();
-  if (last_digest_.records_version != all.version() || last_digest_.user != user) [[unlikely]] {
+  const keyspace::Metadata& all = metadata();
+  if (last_digest_.metadata_version != all.version() || last_digest_.user != user) [[unlikely]] {
     last_digest_ = {.user = std::string(user),
-                    .records_version = all.version(),
+                    .metadata_version = all.version(),
                     .digest = acl::UserDigest(all, user)};
   }
   return last_digest_.digest;
@@ -387,9 +387,9 @@ Status Applier::SkipPoisonRecord(std::string_view bytes) {
   {
     const StripeLock lock(*keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive, may_block_);
     if (!lock.held()) return WouldWait();
-    commands::Bans bans(records().Find(commands::kBansRecord));
+    commands::Bans bans(metadata().Find(commands::kBansItem));
     bans.Add(here.ToString(), calls);
-    keyspace_->records().Set(commands::kBansRecord, Encode(bans));
+    keyspace_->metadata().Set(commands::kBansItem, Encode(bans));
     keyspace_->checksum().Restart(here.index);
   }
   RefreshBans();
@@ -420,7 +420,7 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
 // Reloads the bans from the keyspace. All nodes do so at the same log positions, so they refuse the
 // same calls.
 void Applier::RefreshBans() {
-  keyspace::Records::Text text = records().Find(commands::kBansRecord);
+  keyspace::Metadata::Text text = metadata().Find(commands::kBansItem);
   if (text == bans_text_) [[likely]]
     return;
   bans_ = commands::Bans(text);

@@ -55,7 +55,8 @@ inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
 // Returns true if the records protected by `guard` should be applied. That requires that the
 // guard's ACL user is unchanged, and that the slot states are unchanged too, unless the guard
 // accepts any slot states. `slots_version` is their current version.
-bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
+bool GuardHolds(const raft::Guard& guard, const keyspace::Metadata& metadata,
+                uint64_t slots_version);
 
 // Returns the number of command and transaction records in `records`.
 uint64_t CountRecords(std::string_view records);
@@ -199,7 +200,7 @@ class Applier final : public raft::StateMachine {
 
   struct UserDigest {
     std::string user;
-    uint64_t records_version = 0;
+    uint64_t metadata_version = 0;
     uint64_t digest = 0;
   };
 
@@ -215,7 +216,7 @@ class Applier final : public raft::StateMachine {
   bool ApplyOwn(raft::Proposal* proposal);
   bool ApplyInternal(InternalWrite& write);
   void KeepWithinTier();
-  const keyspace::Records& records() const { return keyspace_->records(); }
+  const keyspace::Metadata& metadata() const { return keyspace_->metadata(); }
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   Status Replay(std::string_view records);
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
@@ -259,7 +260,7 @@ class Applier final : public raft::StateMachine {
   raft::ForwardedProposals* forwarded_ = nullptr;
   raft::RecordPosition stop_;
   mutable Mutex bans_mu_;
-  keyspace::Records::Text published_bans_ KIWI_GUARDED_BY(bans_mu_);
+  keyspace::Metadata::Text published_bans_ KIWI_GUARDED_BY(bans_mu_);
   ApplyWatch watch_;
   std::atomic<bool> planting_{false};
   // The node's apply lock guards the following fields.
@@ -271,7 +272,7 @@ class Applier final : public raft::StateMachine {
   std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;
   uint64_t data_bytes_at_purge_ = 0;
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
-  keyspace::Records::Text bans_text_;  // A copy of published_bans_ that needs no lock.
+  keyspace::Metadata::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;
   UserDigest last_digest_;
   raft::RecordReader reader_;

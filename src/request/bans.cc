@@ -48,10 +48,10 @@ uint64_t HashCalls(LoggedCalls calls) {
 void ApplyPoisonSkip(Context& ctx) { ctx.reply.Ok(); }
 
 void ApplyUnban(Context& ctx) {
-  keyspace::Records& records = ctx.keyspace.records();
-  Bans bans(records.Find(kBansRecord));
+  keyspace::Metadata& metadata = ctx.keyspace.metadata();
+  Bans bans(metadata.Find(kBansItem));
   if (!bans.Lift(ctx.args[1])) return ctx.reply.Error("ERR no such ban; RAFT.STATUS lists them");
-  records.Set(kBansRecord, Encode(bans));
+  metadata.Set(kBansItem, Encode(bans));
   ctx.reply.Ok();
 }
 
@@ -80,7 +80,7 @@ std::string NameOfRecord(LoggedCalls calls) {
   return name.substr(0, kBanNameBytesMax);
 }
 
-Bans::Bans(const keyspace::Records::Text& text) {
+Bans::Bans(const keyspace::Metadata::Text& text) {
   if (text != nullptr) *this = Decode<Bans>(*text).value_or(Bans());
 }
 

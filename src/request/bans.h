@@ -12,11 +12,11 @@
 #include <vector>
 
 #include "commands/core/command.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::commands {
 
-inline constexpr std::string_view kBansRecord = "bans";
+inline constexpr std::string_view kBansItem = "bans";
 // `_unban <position>` lifts the ban on the poison record at that log position.
 inline constexpr std::string_view kUnbanCommand = "_unban";
 
@@ -36,8 +36,8 @@ class Bans {
   static constexpr size_t kCountMax = 64;
 
   Bans() = default;
-  // Decodes the bans from `text`, the value stored under kBansRecord, which may be null.
-  explicit Bans(const keyspace::Records::Text& text);
+  // Decodes the bans from `text`, the value stored under kBansItem, which may be null.
+  explicit Bans(const keyspace::Metadata::Text& text);
   static auto Fields(auto& b) { return std::tie(b.poison_skipped_, b.bans_); }
 
   // Bans the record's call. If the same script already has a ban, the new ban covers every call of

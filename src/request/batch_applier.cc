@@ -51,8 +51,8 @@ bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
   if (batch.requests.may_lend_input()) [[unlikely]]
     loan.emplace(parts_.keyspace).LendInput(batch.requests.ShareInput());
 
-  const keyspace::Records& records = parts_.keyspace.records();
-  const uint64_t records_version = records.version();
+  const keyspace::Metadata& metadata = parts_.keyspace.metadata();
+  const uint64_t metadata_version = metadata.version();
   for (size_t prepared = pass.applied.next; pass.applied.next < pass.next; ++pass.applied.next) {
     if (pass.applied.next == prepared) {
       const std::optional<size_t> end = LookAhead(batch, prepared);
@@ -64,7 +64,7 @@ bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
     // that found nothing has no reply yet, so pass null for it.
     applier.EndRecord(pass.applied.found_nothing ? nullptr : &batch);
   }
-  if (records.version() != records_version && commands::CountRunaways(records, index) != 0)
+  if (metadata.version() != metadata_version && commands::CountRunaways(metadata, index) != 0)
     ++pass.applied.runaway_passes;
   if (!RemoveKeys(batch)) return false;
   parts_.runner.OnApplied(batch);

@@ -72,7 +72,7 @@ Status CheckReplayIsNotOutdated(const raft::LogReader& log, raft::LogIndex next)
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
   const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(0),
                                   keyspace::LockMode::kShared);
-  return commands::EncodeUsers(keyspace.records());
+  return commands::EncodeUsers(keyspace.metadata());
 }
 
 }  // namespace
@@ -84,7 +84,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(const datadir::DataDirOptions& opti
   datadir::LoadedState loaded = engine->disk_->TakeLoadedState();
   const bool found_damage = loaded.found_damage;
   engine->CreateNode(options, std::move(loaded));
-  if (engine->disk_->repairing()) KIWI_RETURN_IF_ERROR(engine->disk_->LoadSurvivingRecords());
+  if (engine->disk_->repairing()) KIWI_RETURN_IF_ERROR(engine->disk_->LoadSurvivingMetadata());
   if (const std::vector<storage::KeyId> needed = engine->disk_->needed_keys(); needed.size() > 1) {
     KIWI_LOG(kWarn, "the data need several keys until kiwi-ctl rotate-key has finished keys={}",
              storage::KeyNames(needed));
@@ -238,12 +238,12 @@ void Engine::ApplyLogIfFenced() {
 }
 
 Result<std::string> Engine::ReadUsers() {
-  if (node_->membership().voters.empty()) return commands::EncodeUsers(disk_->surviving_records());
+  if (node_->membership().voters.empty()) return commands::EncodeUsers(disk_->surviving_metadata());
   if (disk_->identity().fenced_by == 0) return EncodeUsers(*keyspace_);
   ApplyLogIfFenced();
   // A fenced node may be stuck at a record that it cannot apply. Include the ACL user changes from
   // its unapplied entries too, because the node may have acknowledged them.
-  keyspace::Records users;
+  keyspace::Metadata users;
   const raft::LogIndex applied = node_->applied_index();
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
   KIWI_RETURN_IF_ERROR(ApplyUserChanges(disk_->log(), applied + 1, users));
@@ -317,7 +317,7 @@ namespace {
 
 constexpr uint64_t kLogPieceBytes = 1 << 20;
 
-Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records, bool* sharded) {
+Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata, bool* sharded) {
   std::string_view in = entry.bytes();
   if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
   raft::Envelope envelope;
@@ -327,10 +327,10 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records, b
     // The guard of an ACL change checks only the client's user, never the slot state version, so
     // any slots_version will do.
     if (reader.kind() == raft::RecordKind::kGuard &&
-        !GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
+        !GuardHolds(reader.guard(), metadata, /*slots_version=*/0)) {
       in.remove_prefix(reader.guard().length);
     } else if (reader.kind() == raft::RecordKind::kCommand) {
-      commands::ApplyUserChange(reader.command().args, records);
+      commands::ApplyUserChange(reader.command().args, metadata);
       if (sharded != nullptr && reader.command().args.front().starts_with("_shard-"))
         *sharded = true;
     }
@@ -340,13 +340,13 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Records& records, b
 
 }  // namespace
 
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next, keyspace::Records& records,
-                        bool* sharded) {
+Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
+                        keyspace::Metadata& metadata, bool* sharded) {
   for (const raft::LogIndex end = log.LastIndex() + 1; next < end;) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
                           log.Entries(next, end, kLogPieceBytes));
     for (const raft::Entry& entry : entries)
-      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, records, sharded));
+      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, metadata, sharded));
     next += entries.size();
   }
   return {};

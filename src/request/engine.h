@@ -19,7 +19,7 @@
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "raft/core/storage.h"
 #include "raft/node/node.h"
 #include "request/applier.h"
@@ -123,11 +123,11 @@ class Engine {
   std::array<std::atomic<uint64_t>, keyspace::kStripeCount> key_counts_{};  // See CountKeys.
 };
 
-// Replays the ACL user changes in the log, starting at index `next`, onto `records`. This yields
+// Replays the ACL user changes in the log, starting at index `next`, onto `metadata`. This yields
 // the newest ACL users even if the node has not applied those entries, or cannot apply them. Reads
 // from disk, and returns any error from reading the log.
 // Sets `*sharded`, unless that is null, if an entry changes the state of a shard.
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next, keyspace::Records& records,
-                        bool* sharded = nullptr);
+Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
+                        keyspace::Metadata& metadata, bool* sharded = nullptr);
 
 }  // namespace kiwi::request

@@ -59,8 +59,8 @@ std::string IdText(keyspace::StreamId id) { return fmt::format("{}-{}", id.ms, i
 
 std::string EventAppender::fault() const {
   std::string losses;
-  for (const EventRule& rule : keyspace::ReadEventRules(keyspace_.records())) {
-    const EventLoss loss = EventLoss::Read(keyspace_.records(), rule.db, rule.stream);
+  for (const EventRule& rule : keyspace::ReadEventRules(keyspace_.metadata())) {
+    const EventLoss loss = EventLoss::Read(keyspace_.metadata(), rule.db, rule.stream);
     if (loss.count == 0) continue;
     losses += fmt::format("{}the stream {} of database {} has lost {} events, last because {}",
                           losses.empty() ? "" : "; ", Printable(rule.stream, 64), rule.db,
@@ -118,7 +118,7 @@ void EventAppender::OnCommandDone(const keyspace::Cause& cause) {
   const auto note_replaced = [this](size_t i) {
     const EventRule& rule = (*list_)[i];
     if (!keyspace_.slots().serves(KeySlot(rule.stream))) return;
-    EventLoss::Add(keyspace_.records(), rule, std::exchange(pending_[i].unacknowledged, 0),
+    EventLoss::Add(keyspace_.metadata(), rule, std::exchange(pending_[i].unacknowledged, 0),
                    EventLoss::Reason::kDeleted);
   };
   const auto on_event = [&](const commands::ChangedKey& change, keyspace::KeyEvent event) {
@@ -248,12 +248,12 @@ void EventAppender::NoteEarlyLosses(const EventRule& rule, const Pending& pendin
   if (pending.trimmed == 0 && pending.entries_added == 0) return;
   const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
   if ((stream != nullptr ? stream->entries_added : 0) < pending.entries_added)
-    EventLoss::Add(keyspace_.records(), rule, pending.unacknowledged, EventLoss::Reason::kDeleted);
+    EventLoss::Add(keyspace_.metadata(), rule, pending.unacknowledged, EventLoss::Reason::kDeleted);
   uint64_t lost = pending.trimmed;
   if (stream == nullptr || stream->groups().empty())
     lost = std::min(lost,
                     rule.length_max - std::min<uint64_t>(rule.length_max, pending.events.size()));
-  EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kLargeWrite);
+  EventLoss::Add(keyspace_.metadata(), rule, lost, EventLoss::Reason::kLargeWrite);
 }
 
 size_t EventAppender::AddEntries(const EventRule& rule, const std::deque<Event>& events,
@@ -286,7 +286,7 @@ void EventAppender::Append(const EventRule& rule, const Pending& pending) {
   const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
   const uint64_t length = stream != nullptr ? rule.RetainedLength(*stream, count) : rule.length_max;
   const size_t lost = count - AddEntries(rule, pending.events, sequence, length);
-  EventLoss::Add(keyspace_.records(), rule, lost, EventLoss::Reason::kAppendFailed);
+  EventLoss::Add(keyspace_.metadata(), rule, lost, EventLoss::Reason::kAppendFailed);
 }
 
 bool EventAppender::Call(const EventRule& rule, commands::Args args) {

@@ -238,7 +238,7 @@ std::optional<Step> ScriptRunner::CountReceivers(Batch& batch, const Request& re
     // The limit rises with each wait, so that lasting changes cannot starve a call.
     const size_t waits = request.retries;
     delta = pubsub_->channels().subscriber_table().EncodeDelta(
-        keyspace_->records(), node_->id(),
+        keyspace_->metadata(), node_->id(),
         waits >= UINT8_MAX ? SIZE_MAX : kDeltaBytes * (1 + waits) / calls);
     if (delta) delta_bytes_ += delta->size();
     if (!delta || delta_bytes_ > kBytesPerRefresh) RefreshSubscribers();
@@ -259,7 +259,7 @@ void ScriptRunner::RefreshSubscribers() {
   delta_bytes_ = 0;
   const std::vector<std::string> command =
       pubsub_->channels().subscriber_table().MakeRefreshCommand(
-          keyspace_->records(), node_->id(),
+          keyspace_->metadata(), node_->id(),
           [this](uint64_t id) { return node_->membership().HasRole(id); });
   if (command.empty()) return refreshing_->store(false);
   InternalWrite::Propose(*node_, scheduler::Priority::kHigh, 0, command,
@@ -276,7 +276,7 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
   ScriptAdmission admission = AdmissionOf(batch, request, out_of_memory);
   admission.receivers = receivers;
   if (memory_->LogsHeadroom()) {
-    admission.headroom = commands::Headroom::Measure(keyspace_->records(), target.program.get());
+    admission.headroom = commands::Headroom::Measure(keyspace_->metadata(), target.program.get());
     // The scripts of a transaction share one reservation, so none can claim it.
     if (request.is_exec()) admission.headroom->reserved = 0;
   }

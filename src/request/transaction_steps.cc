@@ -41,7 +41,7 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
   for (const TransactionStep& step : steps) {
     if (step.write == nullptr) continue;
     const auto headroom = commands::LoggedHeadroom(step.args);
-    if (headroom && headroom->IsUsedUp(keyspace.records()))
+    if (headroom && headroom->IsUsedUp(keyspace.metadata()))
       return TransactionVerdict::kHeadroomUsedUp;
     if (!estimate.Add(*step.write, step.args, step.db)) {
       return commands::Budget::ForEntry(keyspace, access).reduced()

@@ -81,7 +81,7 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     }
   }
   if (budget.work_left() < 0 && commands::CountsAllRunaways(access))
-    commands::NoteRunaway(keyspace.records(), access);
+    commands::NoteRunaway(keyspace.metadata(), access);
 }
 
 }  // namespace kiwi::request

@@ -13,7 +13,7 @@ namespace {
 
 struct FaultRequest {
   std::vector<std::string_view> words;
-  // A node admits FAULT commands without catching up, so its record of the user may be stale.
+  // A node admits FAULT commands without catching up, so its copy of the user may be stale.
   std::string_view user;
   uint64_t user_digest = 0;
 

@@ -117,7 +117,7 @@ void Server::FollowUsers() {
     };
     parts_.registry.CloseUser(user.name, exempt, now_ms);
   });
-  parts_.users.Follow(&parts_.engine->keyspace().records());
+  parts_.users.Follow(&parts_.engine->keyspace().metadata());
 }
 
 Status Server::Start() {

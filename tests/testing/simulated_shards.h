@@ -89,7 +89,7 @@ struct ShardNode {
   const std::unique_ptr<request::Engine> engine;
   MemoryNetwork::Endpoint calls;
   const std::atomic<bool> serving{true};
-  shards::Store store{&engine->keyspace().records(), &node()};
+  shards::Store store{&engine->keyspace().metadata(), &node()};
   const shards::RaftSelf self{&store, &node(), [this] { return node().driver().retired(); }};
   shards::Bus bus{&calls, &self, [] { return Status(); }};
   shards::Router router{&self, &bus, clock};

@@ -56,7 +56,7 @@ void PoolScaler::Track(const PoolInput& in) {
   if (!in.may_shrink) low_since_ms_ = -1;
   if (in.pressure == Pressure::kHigh && high_since_ms_ < 0) {
     high_since_ms_ = in.now_ms;
-    if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
+    if (!evaluating_) baseline_ = {in.now_ms, in.commands_done};
   }
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
   // The pool has not had to grow again soon after its last shrink, so reset the wait before the
@@ -67,10 +67,10 @@ void PoolScaler::Track(const PoolInput& in) {
   }
 }
 
-double PoolScaler::ThroughputSinceMark(const PoolInput& in) const {
-  if (mark_.at_ms < 0 || in.now_ms <= mark_.at_ms) return 0;
-  return static_cast<double>(in.commands_done - mark_.commands) * 1000.0 /
-         static_cast<double>(in.now_ms - mark_.at_ms);
+double PoolScaler::ThroughputSinceBaseline(const PoolInput& in) const {
+  if (baseline_.at_ms < 0 || in.now_ms <= baseline_.at_ms) return 0;
+  return static_cast<double>(in.commands_done - baseline_.commands) * 1000.0 /
+         static_cast<double>(in.now_ms - baseline_.at_ms);
 }
 
 int64_t PoolScaler::ReversalWindowMs() const { return 2 * options_.shrink_sustain_ms; }
@@ -90,7 +90,7 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   ResizeRecord& growth = history_.back();
   if (in.now_ms - growth.at_ms < kEvaluateAfterMs) return in.threads;
   evaluating_ = false;
-  growth.throughput_after = ThroughputSinceMark(in);
+  growth.throughput_after = ThroughputSinceBaseline(in);
   const double gain = options_.min_gain * (growth.to - growth.from) / growth.from;
   const bool faster = growth.throughput_after > 0 &&
                       growth.throughput_after >= growth.throughput_before * (1 + gain);
@@ -131,10 +131,10 @@ int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
                       .from = in.threads,
                       .to = to,
                       .cause = cause,
-                      .throughput_before = ThroughputSinceMark(in),
+                      .throughput_before = ThroughputSinceBaseline(in),
                       .reaction_ms = growth ? in.now_ms - calm_at_ms_ : 0});
   if (history_.size() > kHistory) history_.pop_front();
-  mark_ = {in.now_ms, in.commands_done};
+  baseline_ = {in.now_ms, in.commands_done};
   return to;
 }
 

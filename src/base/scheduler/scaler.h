@@ -94,7 +94,7 @@ class PoolScaler {
 
  private:
   // Start of a throughput measurement.
-  struct Mark {
+  struct Baseline {
     int64_t at_ms = -1;
     uint64_t commands = 0;
   };
@@ -103,7 +103,7 @@ class PoolScaler {
   int EvaluateGrowth(const PoolInput& in);
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
-  double ThroughputSinceMark(const PoolInput& in) const;
+  double ThroughputSinceBaseline(const PoolInput& in) const;
   // If the pool grows within this time after shrinking, the shrink counts as premature.
   int64_t ReversalWindowMs() const;
 
@@ -111,7 +111,7 @@ class PoolScaler {
   int64_t high_since_ms_ = -1;  // -1 while the load is not high.
   int64_t calm_at_ms_ = -1;     // When growing was last unnecessary or not allowed.
   int64_t low_since_ms_ = -1;
-  Mark mark_;  // Set at each resize, and when a period of high load begins.
+  Baseline baseline_;  // Set at each resize, and when a period of high load begins.
   bool evaluating_ = false;
   double load_before_ = 0;
   int64_t last_shrink_ms_ = -1;

@@ -230,15 +230,15 @@ std::vector<std::string> ClusterConfig::FirstUsersCommand() const {
 }
 
 Status ClusterConfig::PresumeNewestUsers() {
-  if (!engine_.disk().surviving_records().Freeze().empty()) {
-    users_.Presume(engine_.disk().surviving_records());
+  if (!engine_.disk().surviving_metadata().Freeze().empty()) {
+    users_.Presume(engine_.disk().surviving_metadata());
     return {};
   }
-  keyspace::Records newest;
+  keyspace::Metadata newest;
   const raft::LogReader& log = engine_.disk().log();
   KIWI_RETURN_IF_ERROR(
-      newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  bool sharded = newest.Find(commands::kShardRecord) != nullptr;
+      newest.Load(keyspace::Metadata::Encode(engine_.keyspace().metadata().Freeze())));
+  bool sharded = newest.Find(commands::kShardItem) != nullptr;
   const Status read =
       request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest, &sharded);
   if (!read.ok())
@@ -250,7 +250,7 @@ Status ClusterConfig::PresumeNewestUsers() {
 }
 
 void ClusterConfig::PresumeConfiguredUsers() {
-  keyspace::Records users;
+  keyspace::Metadata users;
   if (!IsOnlyMember(engine_) || users_after_log_.empty() || !users.Load(users_after_log_).ok())
     return;
   for (const auto& write : PlanOwnUsers(users)) commands::ApplyUserChange(write, users);
@@ -274,17 +274,18 @@ void ClusterConfig::ApplyIfAlone() {
 }
 
 std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
-    const keyspace::Records& records) const {
+    const keyspace::Metadata& metadata) const {
   acl::AclUserTable wanted = configured_users_.table();
   const std::string& hash = configured_users_.password_file_hash();
-  const keyspace::Records::Text recorded = records.Find(acl::kPasswordFileRecord);
-  const acl::AclUserRules present = acl::UserInRecords(records, acl::kDefaultUser)->rules;
+  const keyspace::Metadata::Text recorded = metadata.Find(acl::kPasswordFileItem);
+  const acl::AclUserRules present = acl::UserInMetadata(metadata, acl::kDefaultUser)->rules;
   const bool configured = wanted.contains(acl::kDefaultUser);
   const bool tracks_file = recorded != nullptr || configured;
-  // Without a record, as after an upgrade, a configured password is presumed to be this file's.
+  // Without a metadata item, as after an upgrade, a configured password is presumed to be this
+  // file's.
   const bool had_file = recorded != nullptr
                             ? !recorded->empty()
-                            : configured && acl::CameFromFile(records, acl::kDefaultUser);
+                            : configured && acl::CameFromFile(metadata, acl::kDefaultUser);
   // Removing the option removes the file's password, but not one that a command has set.
   const bool outlives_file = had_file && recorded != nullptr && !configured &&
                              present.passwords != std::vector<std::string>{*recorded};
@@ -292,16 +293,16 @@ std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
     wanted[std::string(acl::kDefaultUser)] = present;
 
   std::vector<std::vector<std::string>> writes;
-  if (!acl::FileUsersInForce(records, wanted))
+  if (!acl::FileUsersInForce(metadata, wanted))
     writes.push_back(acl::MakeUsersCommand(acl::kFileUsersCommand, wanted));
-  std::vector<std::string> record = acl::MakePasswordFileCommand(records, hash);
+  std::vector<std::string> record = acl::MakePasswordFileCommand(metadata, hash);
   if (tracks_file && !outlives_file && !record.empty()) writes.push_back(std::move(record));
   return writes;
 }
 
 void ClusterConfig::ApplyUsers() {
   Status changed;
-  for (const auto& write : PlanOwnUsers(engine_.keyspace().records())) {
+  for (const auto& write : PlanOwnUsers(engine_.keyspace().metadata())) {
     if (changed.ok()) changed = request::ExecuteInternalChange(engine_.node(), write);
   }
   users_.NoteCaughtUp();
@@ -312,7 +313,7 @@ void ClusterConfig::ApplyUsers() {
         "cannot apply the ACL users of the configuration, keeping the previous users error=\"{}\"",
         changed.message());
   }
-  configured_users_.ReportDifferences(engine_.keyspace().records());
+  configured_users_.ReportDifferences(engine_.keyspace().metadata());
 }
 
 void ClusterConfig::Maintain() {
@@ -335,7 +336,7 @@ void ClusterConfig::CompareUsers() {
     const keyspace::StripeLock lock(engine_.keyspace(), keyspace::StripeSet::Of(0),
                                     keyspace::LockMode::kShared, MayBlock::kNo);
     if (!lock.held()) return;  // The next call tries again.
-    if (acl::UsersAreSettled(engine_.keyspace().records())) {
+    if (acl::UsersAreSettled(engine_.keyspace().metadata())) {
       ReportUsers();
       users_compared_ = true;
       return;
@@ -354,7 +355,7 @@ void ClusterConfig::ReportUsers() {
   } else {
     users_.ReleaseDefault();
   }
-  configured_users_.ReportDifferences(engine_.keyspace().records());
+  configured_users_.ReportDifferences(engine_.keyspace().metadata());
 }
 
 void ClusterConfig::ProposeFirstUsers() {
@@ -397,10 +398,10 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
                                     keyspace::LockMode::kShared, may_block);
     if (!lock.held()) return std::nullopt;
     view.in_force = engine_.keyspace().options();
-    view.agreed = commands::RecordedSettings(engine_.keyspace().records());
+    view.agreed = commands::RecordedSettings(engine_.keyspace().metadata());
     // ApplyUsers serves a node without peers.
     if (membership.members.size() > 1 || engine_.keyspace().slots().sharded()) {
-      view.password_write = acl::MakePasswordFileCommand(engine_.keyspace().records(),
+      view.password_write = acl::MakePasswordFileCommand(engine_.keyspace().metadata(),
                                                          configured_users_.password_file_hash());
     }
   }
@@ -426,7 +427,8 @@ std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
   if (!view.password_write.empty() &&
       view.AllHavePasswordFile(configured_users_.password_file_hash()))
     return SettingsChange{.write = {}, .record = view.password_write};
-  // Without a record, a value in force may stem from a CONFIG SET, so no configured value is new.
+  // Without a metadata item, a value in force may stem from a CONFIG SET, so no configured value is
+  // new.
   if (!view.agreed)
     return SettingsChange{.write = {},
                           .record = commands::MakeRecordConfigCommand(view.configured)};
@@ -467,7 +469,7 @@ void ClusterConfig::ApplySettings() {
   for (;;) {
     std::optional<SettingsView> view = ViewSettings(MayBlock::kYes);
     if (!view) return;
-    // Without a record, a single node follows its configuration.
+    // Without a metadata item, a single node follows its configuration.
     if (!view->agreed) view->agreed = view->in_force;
     const std::optional<SettingsChange> change = PlanChange(*view);
     if (!change) return;

@@ -97,7 +97,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   // its previous users.
   Status PresumeNewestUsers();
   // Returns the writes that give a node without peers its configured users.
-  std::vector<std::vector<std::string>> PlanOwnUsers(const keyspace::Records& records) const;
+  std::vector<std::vector<std::string>> PlanOwnUsers(const keyspace::Metadata& metadata) const;
   void ApplyUsers();
   void CompareUsers();
   // Logs how the configured ACL users differ from the cluster's. The caller must hold a stripe

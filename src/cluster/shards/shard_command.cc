@@ -103,7 +103,7 @@ void ChangeDirectory(Context& ctx) {
     if (!state.sharded() && !ctx.keyspace.options().evictable_databases().all()) {
       return {StatusCode::kInvalidArgument, std::string(kShardsEvictEverywhere)};
     }
-    for (const keyspace::EventRule& rule : keyspace::ReadEventRules(ctx.keyspace.records())) {
+    for (const keyspace::EventRule& rule : keyspace::ReadEventRules(ctx.keyspace.metadata())) {
       if (state.sharded() || rule.StaysInSlot()) continue;
       return {
           StatusCode::kInvalidArgument,

@@ -75,7 +75,7 @@ Vitals MeasureMachine(const config::Config& config) {
 Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* server)
     : node_(node),
       identity_(server->membership->identity),
-      store_(&node.engine->keyspace().records(), &node.node()),
+      store_(&node.engine->keyspace().metadata(), &node.node()),
       self_(&store_, &node.node(), [this] { return node_.gate->fenced(); }),
       bus_(&node.cluster->transport().calls(), &self_, [this] { return local().CheckServes(); }),
       router_(&self_, &bus_, node.clock),
@@ -113,7 +113,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
   // If this node has lost its log, report the slots and ACL users that survive on its disk, because
   // a recovery needs them.
-  const keyspace::Records& surviving = node.engine->disk().surviving_records();
+  const keyspace::Metadata& surviving = node.engine->disk().surviving_metadata();
   identity_.SetShardView([this, state = commands::LoadShardState(surviving),
                           version = commands::SharedVersion(surviving)](bool intact) {
     ShardView own = check_in_.View();

@@ -103,7 +103,7 @@ bool ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
   ctx.reply.buffer() += reply;
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
   if (reply.starts_with('-')) return false;
-  (void)RecordFile(ctx, known);  // Without the record, a healing may load the file.
+  (void)RecordFile(ctx, known);  // Without the metadata item, a healing may load the file.
   return true;
 }
 

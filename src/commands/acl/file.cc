@@ -256,12 +256,13 @@ void ConfiguredUsers::HoldDefault() {
 
 bool ConfiguredUsers::DetectLocalPassword() {
   const auto it = table_.find(kDefaultUser);
-  holds_ = it != table_.end() && !(it->second.on && it->second.nopass) && users_.RecordsAreOpen();
+  holds_ = it != table_.end() && !(it->second.on && it->second.nopass) &&
+           users_.StoredDefaultUserIsOpen();
   return holds_;
 }
 
 void ConfiguredUsers::ReleaseIfReplicated() {
-  if (!holds_ || users_.RecordsAreOpen()) return;
+  if (!holds_ || users_.StoredDefaultUserIsOpen()) return;
   users_.ReleaseDefault();
   holds_ = false;
 }
@@ -283,12 +284,12 @@ std::string_view ConfiguredUsers::Difference(const std::string& name) const {
   return present == nullptr ? "" : "the configuration lacks the user, but the cluster keeps it";
 }
 
-void ConfiguredUsers::ReportDifferences(const keyspace::Records& records) {
+void ConfiguredUsers::ReportDifferences(const keyspace::Metadata& metadata) {
   const bool complete = config_.Read(UserRows).lists_users();
   std::set<std::string> names = {std::string(kDefaultUser)};
   for (const auto& [name, rules] : table_) names.insert(name);
   for (const AclUserRef& user : users_.All()) {
-    if (complete || CameFromFile(records, user->name)) names.insert(user->name);
+    if (complete || CameFromFile(metadata, user->name)) names.insert(user->name);
   }
   MutexLock lock(mu_);
   for (const std::string& name : names) {
@@ -352,11 +353,11 @@ std::vector<std::string> ConfiguredUsers::MakeEditedUsersCommand() const {
   return write;
 }
 
-Status ConfiguredUsers::SaveFile(Record record) {
+Status ConfiguredUsers::SaveFile(LogWrite log_write) {
   const std::string path = config_.Read(UserRows).file;
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   const std::string text = FormatAclFile(users_.All());
-  if (is_cache()) KIWI_RETURN_IF_ERROR(record(KnownFileCommandOf(text)));
+  if (is_cache()) KIWI_RETURN_IF_ERROR(log_write(KnownFileCommandOf(text)));
   if (const Status written = storage::ReplaceFile(path, text); !written.ok()) {
     KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
     return {StatusCode::kIo,

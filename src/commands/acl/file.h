@@ -12,7 +12,7 @@
 #include "base/status.h"
 #include "commands/acl/users.h"
 #include "config/option.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::config {
 class Config;
@@ -82,7 +82,7 @@ class ConfiguredUsers {
 
   // Logs a warning for each configured user that differs from the cluster's. Once clients are being
   // served, the caller must hold a stripe lock.
-  void ReportDifferences(const keyspace::Records& records) KIWI_EXCLUDES(mu_);
+  void ReportDifferences(const keyspace::Metadata& metadata) KIWI_EXCLUDES(mu_);
   // Returns the names of the users that ReportDifferences has warned about and that still differ. A
   // later ACL SETUSER never adds a user to the list.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
@@ -91,10 +91,10 @@ class ConfiguredUsers {
   void NoteFilesInForce() KIWI_EXCLUDES(mu_);
 
   // Read and write the aclfile, for ACL LOAD and ACL SAVE. Error messages are meant for the client.
-  // On a cache, SaveFile first passes kKnownFileCommand to `record`, and fails if that does.
-  using Record = FunctionRef<Status(const std::vector<std::string>&)>;
+  // On a cache, SaveFile first passes kKnownFileCommand to `log_write`, and fails if that does.
+  using LogWrite = FunctionRef<Status(const std::vector<std::string>&)>;
   Result<AclUserTable> ReadFile() const;
-  Status SaveFile(Record record);
+  Status SaveFile(LogWrite log_write);
   // Return kKnownFileCommand and kEditedUsersCommand for the aclfile as it is now. They return no
   // words if there is no valid file, or if this is not a cache, since only a cache heals by itself.
   std::vector<std::string> MakeKnownFileCommand() const;

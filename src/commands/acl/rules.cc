@@ -238,9 +238,9 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
   return AclError::kNone;
 }
 
-// --- records ---
+// --- metadata items ---
 
-constexpr uint8_t kRecordFormat = 1;
+constexpr uint8_t kUserFormat = 1;
 
 // The users in a backup of 0.10 may name two commands by an alias. Ignoring such a rule would lift
 // a denial.
@@ -371,16 +371,16 @@ bool AclSelectorRules::Valid() const {
          databases->back() <= INT32_MAX;
 }
 
-std::string EncodeUser(const AclUserRules& user) { return Encode(kRecordFormat) + Encode(user); }
+std::string EncodeUser(const AclUserRules& user) { return Encode(kUserFormat) + Encode(user); }
 
 Status DecodeUser(std::string_view in, AclUserRules* user) {
   const Status malformed{StatusCode::kCorruption, "malformed record of an ACL user"};
   uint8_t format = 0;
   if (!Get(&in, &format)) return malformed;
-  if (format != kRecordFormat) {
+  if (format != kUserFormat) {
     return {StatusCode::kSerialization, "an ACL user of format " + std::to_string(format) +
                                             ", but this build reads format " +
-                                            std::to_string(kRecordFormat)};
+                                            std::to_string(kUserFormat)};
   }
   *user = {};
   if (!Get(&in, user) || !in.empty()) return malformed;

@@ -102,7 +102,7 @@ std::string HashPassword(std::string_view password);  // Returns SHA-256 in hexa
 // Returns true if `text` contains whitespace or NUL, which user names and patterns must not.
 bool HasBlanks(std::string_view text);
 
-// Converts between a user and the value of its record (docs/formats.md).
+// Converts between a user and the value of its metadata item (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
 

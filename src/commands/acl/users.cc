@@ -17,12 +17,12 @@ using resp::ReplyWriter;
 
 namespace {
 
-std::string UserRecord(std::string_view user) {
-  return std::string(kUserRecords) + std::string(user);
+std::string UserItemName(std::string_view user) {
+  return std::string(kUserItems) + std::string(user);
 }
 
-// Decodes a user's record. If it is malformed, logs an error and returns a disabled user without
-// permissions.
+// Decodes a user's metadata item. If it is malformed, logs an error and returns a disabled user
+// without permissions.
 AclUserRules RulesOf(std::string_view name, const std::string& text) {
   AclUserRules rules;
   if (const Status status = DecodeUser(text, &rules); !status.ok()) {
@@ -72,14 +72,14 @@ std::string AclUser::Describe(AclForm form) const {
   return text;
 }
 
-AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name) {
-  const keyspace::Records::Text text = records.Find(UserRecord(name));
+AclUserRef UserInMetadata(const keyspace::Metadata& metadata, std::string_view name) {
+  const keyspace::Metadata::Text text = metadata.Find(UserItemName(name));
   if (text != nullptr) return std::make_shared<AclUser>(name, 0, RulesOf(name, *text));
   return name == kDefaultUser ? std::make_shared<AclUser>(name, 0, OpenUser()) : nullptr;
 }
 
-uint64_t UserDigest(const keyspace::Records& records, std::string_view name) {
-  return DigestOf(records.Find(UserRecord(name)).get());
+uint64_t UserDigest(const keyspace::Metadata& metadata, std::string_view name) {
+  return DigestOf(metadata.Find(UserItemName(name)).get());
 }
 
 AclUsers::AclUsers() {
@@ -87,10 +87,10 @@ AclUsers::AclUsers() {
   users_ = Load({});
 }
 
-void AclUsers::Follow(keyspace::Records* records) {
-  records_ = records;
-  records->AddListener(this);
-  OnRecordsReplaced();
+void AclUsers::Follow(keyspace::Metadata* metadata) {
+  metadata_ = metadata;
+  metadata->AddListener(this);
+  OnMetadataReplaced();
 }
 
 // --- lookups ---
@@ -100,11 +100,11 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   const Map& users = presumed_.empty() ? users_ : presumed_;
   const auto it = users.find(name);
   if (it == users.end()) return nullptr;
-  // A password in the cluster's record wins over one in the configuration.
+  // A password in the cluster's metadata item wins over one in the configuration.
   const AclUser& user = *it->second;
   if (!held_default_ || name != kDefaultUser || !user.open()) return it->second;
   AclUserRules held = *held_default_;
-  // Once the cluster has a record of this user, take the permissions from it. Only the password and
+  // Once the cluster has an item for this user, take the permissions from it. Only the password and
   // the on/off state still come from the configuration.
   if (user.digest != 0) held.selectors = user.rules.selectors;
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
@@ -135,7 +135,7 @@ bool AclUsers::Exists(const AclUser& user) const {
 
 // --- the configured default user, until the cluster's is known ---
 
-bool AclUsers::RecordsAreOpen() const {
+bool AclUsers::StoredDefaultUserIsOpen() const {
   MutexLock lock(mu_);
   return users_.find(kDefaultUser)->second->open();
 }
@@ -154,7 +154,7 @@ void AclUsers::ReleaseDefault() {
 
 // --- the users of a node that has not caught up ---
 
-void AclUsers::Presume(const keyspace::Records& newest) {
+void AclUsers::Presume(const keyspace::Metadata& newest) {
   MutexLock lock(mu_);
   presumed_ = Load(newest);
   caught_up_ = false;
@@ -189,13 +189,13 @@ bool AclUsers::IsExempt(uint64_t client_id) const {
 
 // --- changes ---
 
-void AclUsers::OnRecordChanged(std::string_view record, const std::string* text) {
-  if (record == kDeletedUsersRecord && text != nullptr) {
+void AclUsers::OnMetadataChanged(std::string_view item, const std::string* text) {
+  if (item == kDeletedUsersItem && text != nullptr) {
     MutexLock lock(mu_);
     deletions_ = *text;
   }
-  if (!record.starts_with(kUserRecords)) return;
-  const std::string_view name = record.substr(kUserRecords.size());
+  if (!item.starts_with(kUserItems)) return;
+  const std::string_view name = item.substr(kUserItems.size());
   AclUserRef before;
   AclUserRef now;
   {
@@ -213,19 +213,19 @@ void AclUsers::OnRecordChanged(std::string_view record, const std::string* text)
   NotifyChange(before, now);
 }
 
-void AclUsers::OnRecordsReplaced() {
+void AclUsers::OnMetadataReplaced() {
   std::vector<std::pair<AclUserRef, AclUserRef>> changes;
   {
     MutexLock lock(mu_);
     const Map old = users_;
     // A snapshot does not show which users were deleted and created again. So if the deletion count
     // has changed, treat all users except the default one as new.
-    const keyspace::Records::Text text = records_->Find(kDeletedUsersRecord);
+    const keyspace::Metadata::Text text = metadata_->Find(kDeletedUsersItem);
     const std::string deletions = text == nullptr ? std::string() : *text;
     if (std::exchange(deletions_, deletions) != deletions) {
       std::erase_if(users_, [](const auto& user) { return user.first != kDefaultUser; });
     }
-    users_ = Load(*records_);
+    users_ = Load(*metadata_);
     for (const auto& [name, before] : old) {
       const auto it = users_.find(name);
       const bool survives = it != users_.end() && it->second->life == before->life;
@@ -240,10 +240,10 @@ void AclUsers::NotifyChange(const AclUserRef& before, const AclUserRef& now) con
   if (on_changed_ && before != nullptr) on_changed_(*before, now.get());
 }
 
-AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
+AclUsers::Map AclUsers::Load(const keyspace::Metadata& metadata) {
   std::vector<std::pair<std::string_view, const std::string*>> texts = {{kDefaultUser, nullptr}};
-  records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text& text) {
-    texts.emplace_back(record.substr(kUserRecords.size()), text.get());
+  metadata.ForEach(kUserItems, [&](std::string_view item, const keyspace::Metadata::Text& text) {
+    texts.emplace_back(item.substr(kUserItems.size()), text.get());
   });
   Map users;
   for (const auto& [name, text] : texts)
@@ -251,8 +251,8 @@ AclUsers::Map AclUsers::Load(const keyspace::Records& records) {
   return users;
 }
 
-// Builds a user from its record, `text`. Only the default user can lack a record (`text` is null),
-// in which case it needs no password.
+// Builds a user from its metadata item, `text`. Only the default user can lack an item (`text` is
+// null), in which case it needs no password.
 AclUserRef AclUsers::Make(std::string_view name, const std::string* text) {
   const auto it = users_.find(name);
   return std::make_shared<AclUser>(name, it == users_.end() ? next_life_++ : it->second->life,
@@ -275,25 +275,25 @@ std::string JoinNames(const AclUserTable& users) {
   return names;
 }
 
-// This record lists the digests of kKnownFileCommand, each in brackets.
+// This metadata item lists the digests of kKnownFileCommand, each in brackets.
 constexpr std::string_view kKnownFiles = "users-known-files";
 // Beyond this size, the oldest digests but the first are forgotten. The first is that of the file
 // with which the nodes were deployed, and to which a restarted container returns.
 constexpr size_t kKnownFilesBytesMax = 16 << 10;
 
-void Store(keyspace::Records& records, const std::string& name, const AclUserRules& rules) {
+void Store(keyspace::Metadata& metadata, const std::string& name, const AclUserRules& rules) {
   std::string text = EncodeUser(rules);
-  const keyspace::Records::Text present = records.Find(UserRecord(name));
-  if (present == nullptr || *present != text) records.Set(UserRecord(name), std::move(text));
+  const keyspace::Metadata::Text present = metadata.Find(UserItemName(name));
+  if (present == nullptr || *present != text) metadata.Set(UserItemName(name), std::move(text));
 }
 
-void StoreFile(keyspace::Records& records, const AclUserTable& users) {
-  for (const auto& [name, rules] : users) Store(records, name, rules);
-  if (!UsersAreSettled(records)) Store(records, std::string(kDefaultUser), OpenUser());
-  records.Set(kNamesInFile, JoinNames(users));
+void StoreFile(keyspace::Metadata& metadata, const AclUserTable& users) {
+  for (const auto& [name, rules] : users) Store(metadata, name, rules);
+  if (!UsersAreSettled(metadata)) Store(metadata, std::string(kDefaultUser), OpenUser());
+  metadata.Set(kNamesInFile, JoinNames(users));
 }
 
-// Parses the arguments as <user> <record> pairs. If they are malformed, writes an error reply and
+// Parses the arguments as <user> <item> pairs. If they are malformed, writes an error reply and
 // returns false.
 bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   if (args.size() % 2 == 0) {
@@ -311,10 +311,10 @@ bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   return true;
 }
 
-void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
+void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   const AclRuleContext context{.all_channels = args[2] == kAllChannelsRule, .check_names = false};
   AclUserRules rules = NewUser(context);
-  if (const AclUserRef present = UserInRecords(records, args[1])) rules = present->rules;
+  if (const AclUserRef present = UserInMetadata(metadata, args[1])) rules = present->rules;
   for (const std::string_view rule : args.subspan(3)) {
     const AclError error = ApplyAclRule(rule, context, &rules);
     if (error == AclError::kNone) continue;
@@ -322,46 +322,46 @@ void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
                        std::string(commands::UpToNul(rule)) +
                        "': " + std::string(AclErrorText(error)));
   }
-  std::string record = EncodeUser(rules);
-  if (record.size() > kUserBytesMax) {
+  std::string item = EncodeUser(rules);
+  if (item.size() > kUserBytesMax) {
     return reply.Error("ERR The rules of one user may take at most 16 MB");
   }
-  records.Set(UserRecord(args[1]), std::move(record));
-  if (args[2] == kRecoveryContext) records.Remove(kPasswordFileRecord);
+  metadata.Set(UserItemName(args[1]), std::move(item));
+  if (args[2] == kRecoveryContext) metadata.Remove(kPasswordFileItem);
   reply.Ok();
 }
 
-void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+void DeleteUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   int64_t deleted = 0;
   for (const std::string_view name : args.subspan(1)) {
-    if (name != kDefaultUser) deleted += DeleteUser(records, name);
+    if (name != kDefaultUser) deleted += DeleteUser(metadata, name);
   }
   reply.Integer(deleted);
 }
 
-void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
   // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would
   // store a default user without a password.
-  if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
+  if (!UsersAreSettled(metadata) && !users.contains(kDefaultUser)) {
     return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
   }
   std::vector<std::string> old;
-  records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
-    if (record != UserRecord(kDefaultUser)) old.emplace_back(record.substr(kUserRecords.size()));
+  metadata.ForEach(kUserItems, [&](std::string_view item, const keyspace::Metadata::Text&) {
+    if (item != UserItemName(kDefaultUser)) old.emplace_back(item.substr(kUserItems.size()));
   });
   for (const std::string& name : old) {
-    if (!users.contains(name)) DeleteUser(records, name);
+    if (!users.contains(name)) DeleteUser(metadata, name);
   }
-  StoreFile(records, users);
+  StoreFile(metadata, users);
   reply.Ok();
 }
 
-void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
+void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
-  const keyspace::Records::Text before = records.Find(kNamesInFile);
+  const keyspace::Metadata::Text before = metadata.Find(kNamesInFile);
   std::string_view rest;
   if (before != nullptr) rest = *before;
   while (!rest.empty()) {
@@ -370,74 +370,74 @@ void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
     rest.remove_prefix(name.size());
     if (users.contains(name)) continue;
     if (name == kDefaultUser) {
-      Store(records, std::string(name), OpenUser());
+      Store(metadata, std::string(name), OpenUser());
     } else {
-      DeleteUser(records, name);
+      DeleteUser(metadata, name);
     }
   }
-  StoreFile(records, users);
+  StoreFile(metadata, users);
   reply.Ok();
 }
 
 // Returns true if the digest is new.
-bool NoteFile(keyspace::Records& records, std::string_view digest) {
-  const keyspace::Records::Text present = records.Find(kKnownFiles);
+bool NoteFile(keyspace::Metadata& metadata, std::string_view digest) {
+  const keyspace::Metadata::Text present = metadata.Find(kKnownFiles);
   std::string known = present != nullptr ? *present : "";
   const std::string item = "[" + std::string(digest) + "]";
   if (known.find(item) != std::string::npos) return false;
   if (known.size() > kKnownFilesBytesMax) known.erase(known.find(']') + 1, kKnownFilesBytesMax / 2);
-  records.Set(kKnownFiles, known + item);
+  metadata.Set(kKnownFiles, known + item);
   return true;
 }
 
-void KnownFile(keyspace::Records& records, Args args, ReplyWriter& reply) {
-  NoteFile(records, args[1]);
+void KnownFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+  NoteFile(metadata, args[1]);
   reply.Ok();
 }
 
-void EditedUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
-  if (records.Find(kKnownFiles) == nullptr || !NoteFile(records, args[1])) return reply.Ok();
-  ReplaceUsers(records, args.subspan(1), reply);
+void EditedUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+  if (metadata.Find(kKnownFiles) == nullptr || !NoteFile(metadata, args[1])) return reply.Ok();
+  ReplaceUsers(metadata, args.subspan(1), reply);
 }
 
-void PasswordFile(keyspace::Records& records, Args args, ReplyWriter& reply) {
-  AclUserRules rules = UserInRecords(records, kDefaultUser)->rules;
+void PasswordFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+  AclUserRules rules = UserInMetadata(metadata, kDefaultUser)->rules;
   rules.passwords.clear();
   const std::string hash(args[1]);
   if (args.size() > 3 || (!hash.empty() && ApplyAclRule("#" + hash, {}, &rules) != AclError::kNone))
     return reply.Error(commands::kSyntaxError);
-  const keyspace::Records::Text recorded = records.Find(kPasswordFileRecord);
+  const keyspace::Metadata::Text recorded = metadata.Find(kPasswordFileItem);
   const bool replaces = recorded != nullptr && args.size() == 3 && *recorded == args[2];
-  if (replaces && !hash.empty()) Store(records, std::string(kDefaultUser), rules);
-  if (replaces || recorded == nullptr) records.Set(kPasswordFileRecord, hash);
+  if (replaces && !hash.empty()) Store(metadata, std::string(kDefaultUser), rules);
+  if (replaces || recorded == nullptr) metadata.Set(kPasswordFileItem, hash);
   reply.Ok();
 }
 
-void FirstUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
-  UsersAreSettled(records) ? reply.Ok() : FileUsers(records, args, reply);
+void FirstUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+  UsersAreSettled(metadata) ? reply.Ok() : FileUsers(metadata, args, reply);
 }
 
 }  // namespace
 
-bool DeleteUser(keyspace::Records& records, std::string_view name) {
-  if (!records.Remove(UserRecord(name))) return false;
+bool DeleteUser(keyspace::Metadata& metadata, std::string_view name) {
+  if (!metadata.Remove(UserItemName(name))) return false;
   uint64_t count = 0;
-  const keyspace::Records::Text text = records.Find(kDeletedUsersRecord);
+  const keyspace::Metadata::Text text = metadata.Find(kDeletedUsersItem);
   if (text != nullptr && !ParseUint64(*text, &count)) count = 0;
-  records.Set(kDeletedUsersRecord, std::to_string(count + 1));
+  metadata.Set(kDeletedUsersItem, std::to_string(count + 1));
   return true;
 }
 
-void ApplyUsersCommand(keyspace::Records& records, Args args, ReplyWriter& reply) {
+void ApplyUsersCommand(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   const auto is = [&](std::string_view name) { return commands::EqualsIgnoreCase(args[0], name); };
-  if (is(kSetUserCommand) && args.size() >= 3) return SetUser(records, args, reply);
-  if (is(kDeleteUsersCommand)) return DeleteUsers(records, args, reply);
-  if (is(kReplaceUsersCommand)) return ReplaceUsers(records, args, reply);
-  if (is(kFileUsersCommand)) return FileUsers(records, args, reply);
-  if (is(kKnownFileCommand) && args.size() == 2) return KnownFile(records, args, reply);
-  if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(records, args, reply);
-  if (is(kPasswordFileCommand) && args.size() >= 2) return PasswordFile(records, args, reply);
-  if (is(kFirstUsersCommand)) return FirstUsers(records, args, reply);
+  if (is(kSetUserCommand) && args.size() >= 3) return SetUser(metadata, args, reply);
+  if (is(kDeleteUsersCommand)) return DeleteUsers(metadata, args, reply);
+  if (is(kReplaceUsersCommand)) return ReplaceUsers(metadata, args, reply);
+  if (is(kFileUsersCommand)) return FileUsers(metadata, args, reply);
+  if (is(kKnownFileCommand) && args.size() == 2) return KnownFile(metadata, args, reply);
+  if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(metadata, args, reply);
+  if (is(kPasswordFileCommand) && args.size() >= 2) return PasswordFile(metadata, args, reply);
+  if (is(kFirstUsersCommand)) return FirstUsers(metadata, args, reply);
 }
 
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
@@ -465,31 +465,31 @@ std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTa
   return args;
 }
 
-std::vector<std::string> MakePasswordFileCommand(const keyspace::Records& records,
+std::vector<std::string> MakePasswordFileCommand(const keyspace::Metadata& metadata,
                                                  const std::string& hash) {
-  const keyspace::Records::Text recorded = records.Find(kPasswordFileRecord);
+  const keyspace::Metadata::Text recorded = metadata.Find(kPasswordFileItem);
   if (recorded != nullptr && *recorded == hash) return {};
   std::vector<std::string> args = {std::string(kPasswordFileCommand), hash};
   if (recorded != nullptr) args.push_back(*recorded);
   return args;
 }
 
-bool UsersAreSettled(const keyspace::Records& records) {
-  return records.Find(UserRecord(kDefaultUser)) != nullptr;
+bool UsersAreSettled(const keyspace::Metadata& metadata) {
+  return metadata.Find(UserItemName(kDefaultUser)) != nullptr;
 }
 
-bool CameFromFile(const keyspace::Records& records, std::string_view name) {
-  const keyspace::Records::Text names = records.Find(kNamesInFile);
+bool CameFromFile(const keyspace::Metadata& metadata, std::string_view name) {
+  const keyspace::Metadata::Text names = metadata.Find(kNamesInFile);
   return names != nullptr &&
          (*names + " ").find(" " + std::string(name) + " ") != std::string::npos;
 }
 
-bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users) {
-  const keyspace::Records::Text names = records.Find(kNamesInFile);
-  if (!UsersAreSettled(records) || names == nullptr || *names != JoinNames(users)) return false;
+bool FileUsersInForce(const keyspace::Metadata& metadata, const AclUserTable& users) {
+  const keyspace::Metadata::Text names = metadata.Find(kNamesInFile);
+  if (!UsersAreSettled(metadata) || names == nullptr || *names != JoinNames(users)) return false;
   for (const auto& [name, rules] : users) {
-    const keyspace::Records::Text record = records.Find(UserRecord(name));
-    if (record == nullptr || *record != EncodeUser(rules)) return false;
+    const keyspace::Metadata::Text item = metadata.Find(UserItemName(name));
+    if (item == nullptr || *item != EncodeUser(rules)) return false;
   }
   return true;
 }

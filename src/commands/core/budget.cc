@@ -168,7 +168,7 @@ Budget Budget::ForEntry(keyspace::Keyspace& keyspace, const keyspace::AccessCont
   constexpr int64_t kWorkMin = 10'000;
   constexpr int64_t kGrowthMax = 256 << 10;
   Budget budget(keyspace);
-  budget.reduced_ = CountsAllRunaways(access) && FollowsRunaways(keyspace.records(), access);
+  budget.reduced_ = CountsAllRunaways(access) && FollowsRunaways(keyspace.metadata(), access);
   if (budget.reduced_) {
     budget.work_left_ = std::min(budget.work_left_, kWorkMin + budget.work_left_ / kReduction);
     budget.growth_left_ = std::min(budget.growth_left_, kGrowthMax);
@@ -217,7 +217,7 @@ Budget BudgetWith(const Context& ctx, const Cost& allowance) {
 
 void NoteOverBudget(Context& ctx) {
   if (ctx.session == nullptr && ctx.budget == nullptr && CountsAllRunaways(ctx.db.access()))
-    NoteRunaway(ctx.keyspace.records(), ctx.db.access());
+    NoteRunaway(ctx.keyspace.metadata(), ctx.db.access());
 }
 
 void RefuseOverBudget(Context& ctx) {
@@ -342,7 +342,7 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
   if (budget_.reduced() &&
       (command.Is(kScript) ||
        (command.spec->group == Group::kJson && args.size() > 2 && !json::IsPlainPath(args[2])) ||
-       FollowsRunaways(keyspace_.records(), access_, /*times=*/2))) {
+       FollowsRunaways(keyspace_.metadata(), access_, /*times=*/2))) {
     return false;
   }
   const bool worked = !budget_.reduced() && budget_.work_left() < Budget(keyspace_).work_left() / 2;
@@ -355,7 +355,7 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
     counted += cost.growth;
     return cost;
   });
-  if (!fits && worked && CountsAllRunaways(access_)) NoteRunaway(keyspace_.records(), access_);
+  if (!fits && worked && CountsAllRunaways(access_)) NoteRunaway(keyspace_.metadata(), access_);
   return fits;
 }
 

@@ -5,18 +5,18 @@
 #include <utility>
 
 #include "base/coding.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::commands {
 namespace {
 
-constexpr std::string_view kRunawaysRecord = "script-runaways";
+constexpr std::string_view kRunawaysItem = "script-runaways";
 
 }  // namespace
 
-// The record describes only the last entry that had runaways.
-uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
-  const keyspace::Records::Text text = records.Find(kRunawaysRecord);
+// The metadata item describes only the last entry that had runaways.
+uint64_t CountRunaways(const keyspace::Metadata& metadata, uint64_t log_index) {
+  const keyspace::Metadata::Text text = metadata.Find(kRunawaysItem);
   if (text == nullptr) return 0;
   std::string_view in = *text;
   uint64_t index = 0;
@@ -26,16 +26,16 @@ uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index) {
 
 bool CountsAllRunaways(const keyspace::AccessContext& access) { return access.log_index > 1; }
 
-void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access) {
+void NoteRunaway(keyspace::Metadata& metadata, const keyspace::AccessContext& access) {
   std::string text;
   PutFixed(&text, access.log_index);
-  PutFixed(&text, CountRunaways(records, access.log_index) + 1);
-  records.Set(kRunawaysRecord, std::move(text));
+  PutFixed(&text, CountRunaways(metadata, access.log_index) + 1);
+  metadata.Set(kRunawaysItem, std::move(text));
 }
 
-bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
+bool FollowsRunaways(const keyspace::Metadata& metadata, const keyspace::AccessContext& access,
                      unsigned times) {
-  return CountRunaways(records, access.log_index) >= times * kRunawaysMax;
+  return CountRunaways(metadata, access.log_index) >= times * kRunawaysMax;
 }
 
 }  // namespace kiwi::commands

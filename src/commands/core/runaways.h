@@ -24,11 +24,11 @@ inline constexpr std::string_view kAfterRunaways =
 // only scripts.
 bool CountsAllRunaways(const keyspace::AccessContext& access);
 // Returns the runaways so far of the entry that is being applied.
-uint64_t CountRunaways(const keyspace::Records& records, uint64_t log_index);
+uint64_t CountRunaways(const keyspace::Metadata& metadata, uint64_t log_index);
 // Counts a runaway of the entry that is being applied.
-void NoteRunaway(keyspace::Records& records, const keyspace::AccessContext& access);
+void NoteRunaway(keyspace::Metadata& metadata, const keyspace::AccessContext& access);
 // Returns true if the entry that is being applied has had too many runaways, `times` over.
-bool FollowsRunaways(const keyspace::Records& records, const keyspace::AccessContext& access,
+bool FollowsRunaways(const keyspace::Metadata& metadata, const keyspace::AccessContext& access,
                      unsigned times = 1);
 
 }  // namespace kiwi::commands

@@ -96,8 +96,8 @@ class KeyspaceView {
 // A change to the ACL users, functions or settings of a sharded cluster (commands/shared_state.h).
 struct SharedChange {
   std::vector<std::string> args;  // A write that IsSharedChange accepts.
-  // The calling ACL user. The write takes effect only if the user's record on the first shard
-  // matches `user_digest`.
+  // The calling ACL user. The write takes effect only if the user's metadata item on the first
+  // shard matches `user_digest`.
   std::string user;
   uint64_t user_digest = 0;
 
@@ -105,9 +105,9 @@ struct SharedChange {
 };
 
 struct SharedOutcome {
-  // The write's RESP2 reply. Empty if the write was skipped because the ACL user's record on the
-  // first shard does not match SharedChange::user_digest. In that case this node has since received
-  // the current record.
+  // The write's RESP2 reply. Empty if the write was skipped because the ACL user's metadata item on
+  // the first shard does not match SharedChange::user_digest. In that case this node has since
+  // received the current item.
   std::string reply;
   // The error for the client if the change is stored but has not reached all shards. Otherwise
   // empty.

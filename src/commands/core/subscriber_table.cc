@@ -11,14 +11,14 @@
 #include "base/memory_usage.h"
 #include "commands/core/budget.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "net/resp/reply_writer.h"
 
 namespace kiwi::commands {
 namespace {
 
-// docs/formats.md describes the records and the buckets.
-constexpr std::string_view kSubscribersRecord = "subscribers";
+// docs/formats.md describes the metadata items and the buckets.
+constexpr std::string_view kSubscribersItem = "subscribers";
 constexpr uint32_t kChannelBuckets = 4096;
 constexpr uint32_t kPatternBuckets = 1024;
 constexpr size_t kFiledPrefixBytesMax = 63;
@@ -75,20 +75,20 @@ std::string WithSubscribers(std::string_view bucket, std::string_view key, int64
   return text;
 }
 
-// Returns the prefix of the records that hold the copy of a node's buckets.
-std::string SubscriberRecordsOf(uint64_t node) {
-  return std::string(kSubscribersRecord) + ':' + std::to_string(node) + ':';
+// Returns the prefix of the metadata items that hold the copy of a node's buckets.
+std::string SubscriberItemsOf(uint64_t node) {
+  return std::string(kSubscribersItem) + ':' + std::to_string(node) + ':';
 }
 
-std::vector<SubscriberVersion> ReadSubscriberCopies(const keyspace::Records& records) {
+std::vector<SubscriberVersion> ReadSubscriberCopies(const keyspace::Metadata& metadata) {
   using Copies = std::vector<SubscriberVersion>;
-  const keyspace::Records::Text text = records.Find(kSubscribersRecord);
+  const keyspace::Metadata::Text text = metadata.Find(kSubscribersItem);
   return text == nullptr ? Copies() : kiwi::Decode<Copies>(*text).value_or(Copies());
 }
 
 // Returns the number of changes in the copy of a process's table, or 0 if there is none.
-uint64_t CopiedChanges(const keyspace::Records& records, uint64_t node, uint64_t run) {
-  for (const SubscriberVersion& copy : ReadSubscriberCopies(records)) {
+uint64_t CopiedChanges(const keyspace::Metadata& metadata, uint64_t node, uint64_t run) {
+  for (const SubscriberVersion& copy : ReadSubscriberCopies(metadata)) {
     if (copy.node == node && copy.run == run) return copy.changes;
   }
   return 0;
@@ -119,10 +119,10 @@ void SubscriberTable::Add(SubscriptionKind kind, std::string_view name, int64_t 
   by_last_change_.emplace_hint(by_last_change_.end(), changes_, index);
 }
 
-std::optional<std::string> SubscriberTable::EncodeDelta(const keyspace::Records& records,
+std::optional<std::string> SubscriberTable::EncodeDelta(const keyspace::Metadata& metadata,
                                                         uint64_t node, size_t bytes_max) const {
   constexpr size_t kFramingBytes = 4;
-  const uint64_t base = CopiedChanges(records, node, run_);
+  const uint64_t base = CopiedChanges(metadata, node, run_);
   MutexLock lock(mu_);
   if (bytes_ == 0) return std::string();
   SubscriberDelta delta{
@@ -138,12 +138,13 @@ std::optional<std::string> SubscriberTable::EncodeDelta(const keyspace::Records&
 }
 
 std::vector<std::string> SubscriberTable::MakeRefreshCommand(
-    const keyspace::Records& records, uint64_t node, FunctionRef<bool(uint64_t)> is_member) const {
-  std::string encoded = EncodeDelta(records, node, SIZE_MAX).value_or("");
+    const keyspace::Metadata& metadata, uint64_t node,
+    FunctionRef<bool(uint64_t)> is_member) const {
+  std::string encoded = EncodeDelta(metadata, node, SIZE_MAX).value_or("");
   const auto delta = kiwi::Decode<SubscriberDelta>(encoded);
   if (!delta || delta->buckets.empty()) return {};
   std::vector<uint64_t> former;
-  for (const SubscriberVersion& copy : ReadSubscriberCopies(records)) {
+  for (const SubscriberVersion& copy : ReadSubscriberCopies(metadata)) {
     if (copy.node != node && !is_member(copy.node)) former.push_back(copy.node);
   }
   return {std::string(kRefreshSubscribersCommand), std::move(encoded), kiwi::Encode(former)};
@@ -152,19 +153,19 @@ std::vector<std::string> SubscriberTable::MakeRefreshCommand(
 // --- the applier ---
 
 std::optional<uint64_t> SubscriberDelta::Count(SubscriptionKind kind, std::string_view channel,
-                                               const keyspace::Records& records,
+                                               const keyspace::Metadata& metadata,
                                                Budget& budget) const {
   constexpr int64_t kBucketWork = 100;
-  bool exact = CopiedChanges(records, version.node, version.run) >= base;
+  bool exact = CopiedChanges(metadata, version.node, version.run) >= base;
   uint64_t receivers = 0;
   const auto search = [&](uint32_t index, const auto& matches) {
     const auto changed = std::ranges::lower_bound(buckets, index, {}, &Bucket::index);
-    keyspace::Records::Text copy;
+    keyspace::Metadata::Text copy;
     std::string_view in;
     if (changed != buckets.end() && changed->index == index) {
       in = changed->text;
     } else if (base != 0) {
-      copy = records.Find(SubscriberRecordsOf(version.node) + std::to_string(index));
+      copy = metadata.Find(SubscriberItemsOf(version.node) + std::to_string(index));
       if (copy != nullptr) in = *copy;
     }
     budget.Spend({.work = kBucketWork + static_cast<int64_t>(in.size() / 4)});
@@ -197,29 +198,29 @@ void RefreshSubscribers(Context& ctx) {
   const auto delta = kiwi::Decode<SubscriberDelta>(ctx.args[1]);
   auto dropped = kiwi::Decode<std::vector<uint64_t>>(ctx.args[2]);
   if (!delta || !dropped) return ctx.reply.Error("ERR malformed subscriber counts in the log");
-  keyspace::Records& records = ctx.keyspace.records();
+  keyspace::Metadata& metadata = ctx.keyspace.metadata();
   const SubscriberVersion& version = delta->version;
-  const uint64_t copied = CopiedChanges(records, version.node, version.run);
+  const uint64_t copied = CopiedChanges(metadata, version.node, version.run);
   if (copied < delta->base || copied >= version.changes) return ctx.reply.Ok();
 
   if (copied == 0) dropped->push_back(version.node);  // An earlier process may have left a copy.
   for (const uint64_t node : *dropped) {
-    for (const auto& [name, text] : records.Freeze(SubscriberRecordsOf(node))) records.Remove(name);
+    for (const auto& [name, text] : metadata.Freeze(SubscriberItemsOf(node))) metadata.Remove(name);
   }
   for (const SubscriberDelta::Bucket& bucket : delta->buckets) {
-    const std::string name = SubscriberRecordsOf(version.node) + std::to_string(bucket.index);
+    const std::string name = SubscriberItemsOf(version.node) + std::to_string(bucket.index);
     if (bucket.text.empty()) {
-      records.Remove(name);
+      metadata.Remove(name);
     } else {
-      records.Set(name, std::string(bucket.text));
+      metadata.Set(name, std::string(bucket.text));
     }
   }
   std::vector<SubscriberVersion> copies = {version};
-  for (const SubscriberVersion& copy : ReadSubscriberCopies(records)) {
+  for (const SubscriberVersion& copy : ReadSubscriberCopies(metadata)) {
     if (copy.node != version.node && std::ranges::count(*dropped, copy.node) == 0)
       copies.push_back(copy);
   }
-  records.Set(kSubscribersRecord, kiwi::Encode(copies));
+  metadata.Set(kSubscribersItem, kiwi::Encode(copies));
   ctx.reply.Ok();
 }
 

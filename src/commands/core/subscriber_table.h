@@ -2,7 +2,7 @@
 // (decision 129).
 //
 // Each node keeps its view of the subscriptions in a hash table with versioned buckets. The
-// keyspace's records hold a copy of that table, which may be old or missing. A logged call carries
+// metadata items hold a copy of that table, which may be old or missing. A logged call carries
 // a delta: the buckets that have changed since that copy. The applier looks for a bucket first in
 // the delta, and then in the copy. Refreshing the copy only makes later deltas shorter, so a
 // refresh may be lost, repeated or overtaken.
@@ -24,7 +24,7 @@
 #include "commands/core/pubsub_view.h"
 
 namespace kiwi::keyspace {
-class Records;
+class Metadata;
 }
 
 namespace kiwi::commands {
@@ -58,7 +58,7 @@ struct SubscriberDelta {
   // nullopt if a subscription that may match did not fit into the table, or if the copy is gone.
   // Only the applier may call this.
   std::optional<uint64_t> Count(SubscriptionKind kind, std::string_view channel,
-                                const keyspace::Records& records, Budget& budget) const;
+                                const keyspace::Metadata& metadata, Budget& budget) const;
 };
 
 // Thread-safe. Holds at most 16 MB, or 1/128 of the memory if that is less.
@@ -67,13 +67,13 @@ class SubscriberTable {
   // Adds `change`, which may be negative, to the subscribers of `name`.
   void Add(SubscriptionKind kind, std::string_view name, int64_t change) KIWI_EXCLUDES(mu_);
 
-  // Encodes the changes since the copy in `records`. `node` is this node's id. Returns nullopt if
+  // Encodes the changes since the copy in `metadata`. `node` is this node's id. Returns nullopt if
   // they take more than about `bytes_max`, and an empty string if nobody subscribes.
-  std::optional<std::string> EncodeDelta(const keyspace::Records& records, uint64_t node,
+  std::optional<std::string> EncodeDelta(const keyspace::Metadata& metadata, uint64_t node,
                                          size_t bytes_max) const KIWI_EXCLUDES(mu_);
   // Returns the command that refreshes the copy, and drops the copies of former members. Returns an
   // empty vector if the copy is current.
-  std::vector<std::string> MakeRefreshCommand(const keyspace::Records& records, uint64_t node,
+  std::vector<std::string> MakeRefreshCommand(const keyspace::Metadata& metadata, uint64_t node,
                                               FunctionRef<bool(uint64_t)> is_member) const
       KIWI_EXCLUDES(mu_);
 

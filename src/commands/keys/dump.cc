@@ -101,7 +101,7 @@ void MergeProducers(const keyspace::StreamProducers& from, Stream& to,
   };
   target();
   from.ForEach([&](const keyspace::StreamProducers::Producer& producer) {
-    producer.by_age.ForEach([&](const keyspace::StreamProducers::Record& record) {
+    producer.by_age.ForEach([&](const keyspace::StreamProducers::IdmpRecord& record) {
       target().Add(*producer.name, *record.name, record.id);
       added(kStreamPartBytes + producer.name->size() + record.name->size());
     });

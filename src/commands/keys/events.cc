@@ -141,7 +141,7 @@ std::vector<acl::AclUserRef> ReadersOfEvents(const acl::AclUsers& users, const R
 void EventsList(Context& ctx) {
   if (const Status current = ctx.server->keyspace->CatchUp(); !current.ok())
     return ReplyShardStatus(ctx.reply, current);
-  std::vector<Rule> rules = keyspace::ReadEventRules(ctx.keyspace.records());
+  std::vector<Rule> rules = keyspace::ReadEventRules(ctx.keyspace.metadata());
   std::erase_if(rules,
                 [&ctx](const Rule& rule) { return std::cmp_not_equal(rule.db, ctx.db.index()); });
   ctx.reply.Array(rules.size());
@@ -154,7 +154,7 @@ void EventsList(Context& ctx) {
               {"on", names},
               {"maxlen", rule.length_max},
               {"values", rule.values},
-              {"lost", EventLoss::Read(ctx.keyspace.records(), rule.db, rule.stream).count}},
+              {"lost", EventLoss::Read(ctx.keyspace.metadata(), rule.db, rule.stream).count}},
              /*further=*/1);
     const std::vector<acl::AclUserRef> readers = ReadersOfEvents(*ctx.server->users, rule);
     ctx.reply.Bulk("readers");
@@ -164,10 +164,10 @@ void EventsList(Context& ctx) {
 }
 
 void ResetEventLoss(Context& ctx) {
-  keyspace::Records& records = ctx.keyspace.records();
+  keyspace::Metadata& metadata = ctx.keyspace.metadata();
   const auto db = static_cast<uint32_t>(ctx.db.index());
-  ctx.reply.Integer(static_cast<int64_t>(EventLoss::Read(records, db, ctx.args[1]).count));
-  records.Remove(EventLoss::RecordName(db, ctx.args[1]));
+  ctx.reply.Integer(static_cast<int64_t>(EventLoss::Read(metadata, db, ctx.args[1]).count));
+  metadata.Remove(EventLoss::ItemName(db, ctx.args[1]));
 }
 
 void TrimEvents(Context& ctx) {
@@ -184,7 +184,7 @@ void TrimEvents(Context& ctx) {
   uint64_t lost = retained - left;
   if (lost != 0 && !stream->groups().empty())
     lost = keyspace::CountUnacknowledged(*stream, range.to);
-  EventLoss::Add(ctx.keyspace.records(), *rule, lost, EventLoss::Reason::kMemory);
+  EventLoss::Add(ctx.keyspace.metadata(), *rule, lost, EventLoss::Reason::kMemory);
   // Redis replicas and slot migrations see an ordinary XTRIM.
   const std::string length = std::to_string(left);
   const std::string_view trim[] = {"xtrim", ctx.args[1], "maxlen", length};

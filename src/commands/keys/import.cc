@@ -16,8 +16,8 @@
 namespace kiwi::commands {
 namespace {
 
-using keyspace::ImportRecord;
-using ImportState = ImportRecord::State;
+using keyspace::ImportItem;
+using ImportState = ImportItem::State;
 
 // Replies with an error and returns false unless args[2] is a valid id.
 bool ImportIdArg(Context& ctx, uint64_t* id) {
@@ -37,8 +37,8 @@ void ImportBegin(Context& ctx) {
   uint64_t id = 0;
   if (!ImportIdArg(ctx, &id)) return;
   // A late duplicate must not bring back an import that has ended.
-  if (ImportRecord::Read(ctx.keyspace.records()).id != id) {
-    ImportRecord{id, ImportState::kRunning}.Write(ctx.keyspace.records());
+  if (ImportItem::Read(ctx.keyspace.metadata()).id != id) {
+    ImportItem{id, ImportState::kRunning}.Write(ctx.keyspace.metadata());
   }
   ctx.reply.Ok();
 }
@@ -48,17 +48,17 @@ void ImportEnd(Context& ctx) {
   if (ctx.args.size() > 3 && !migrated) return ctx.reply.Error(kSyntaxError);
   uint64_t id = 0;
   if (!ImportIdArg(ctx, &id)) return;
-  const ImportRecord latest = ImportRecord::Read(ctx.keyspace.records());
-  const ImportRecord ended = {id, migrated ? ImportState::kMigrated : ImportState::kEnded};
+  const ImportItem latest = ImportItem::Read(ctx.keyspace.metadata());
+  const ImportItem ended = {id, migrated ? ImportState::kMigrated : ImportState::kEnded};
   if (latest.id != id || (latest.state != ImportState::kRunning && latest.state != ended.state)) {
     return ctx.reply.Error("ERR The import with this id is not running");
   }
-  ended.Write(ctx.keyspace.records());
+  ended.Write(ctx.keyspace.metadata());
   ctx.reply.Ok();
 }
 
 void ImportStatus(Context& ctx) {
-  const ImportRecord latest = ImportRecord::Read(ctx.keyspace.records());
+  const ImportItem latest = ImportItem::Read(ctx.keyspace.metadata());
   ctx.reply.Map(2);
   ctx.reply.Bulk("state");
   ctx.reply.Bulk(latest.state == ImportState::kRunning    ? "running"

@@ -8,7 +8,7 @@
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
 #include "commands/types/effects.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
@@ -21,10 +21,9 @@ void DbSize(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.db.size()
 void DropIndexes(keyspace::Keyspace& keyspace) {
   if (keyspace.slots().sharded()) return;
   std::vector<std::string> names;
-  keyspace.records().ForEach(kIndexRecords, [&](std::string_view name, const auto& /*text*/) {
-    names.emplace_back(name);
-  });
-  for (const std::string& name : names) keyspace.records().Remove(name);
+  keyspace.metadata().ForEach(
+      kIndexItems, [&](std::string_view name, const auto& /*text*/) { names.emplace_back(name); });
+  for (const std::string& name : names) keyspace.metadata().Remove(name);
 }
 
 // ASYNC and SYNC mean the same: the database is emptied at the command's position in the log, and

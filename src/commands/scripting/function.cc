@@ -175,22 +175,22 @@ void FunctionLoad(Context& ctx) {
 // Remembers recently deleted libraries, so that a repeated FUNCTION DELETE can succeed. If
 // `removed` is true, records `name` and returns true. Otherwise returns whether `name` was deleted
 // recently.
-bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
-  constexpr std::string_view kRecord = "shard:deleted-libraries";
+bool TrackDeletion(keyspace::Metadata& metadata, std::string_view name, bool removed) {
+  constexpr std::string_view kDeletedLibrariesItem = "shard:deleted-libraries";
   constexpr size_t kNamesMax = 256;
   using Checksums = std::vector<uint64_t>;
-  const keyspace::Records::Text text = records.Find(kRecord);
+  const keyspace::Metadata::Text text = metadata.Find(kDeletedLibrariesItem);
   Checksums names = text ? kiwi::Decode<Checksums>(*text).value_or(Checksums()) : Checksums();
   if (!removed) return std::ranges::count(names, Checksum64(name)) != 0;
   if (names.size() >= kNamesMax) names.erase(names.begin());
   names.push_back(Checksum64(name));
-  records.Set(kRecord, kiwi::Encode(names));
+  metadata.Set(kDeletedLibrariesItem, kiwi::Encode(names));
   return true;
 }
 
 void Delete(Context& ctx) {
   bool removed = ctx.keyspace.scripts().RemoveLibrary(ctx.args[2]);
-  if (ToleratesRepeats(ctx)) removed = TrackDeletion(ctx.keyspace.records(), ctx.args[2], removed);
+  if (ToleratesRepeats(ctx)) removed = TrackDeletion(ctx.keyspace.metadata(), ctx.args[2], removed);
   removed ? ctx.reply.Ok() : ctx.reply.Error("ERR Library not found");
 }
 

@@ -11,12 +11,12 @@
 namespace kiwi::commands {
 namespace {
 
-constexpr std::string_view kOverrunsRecord = "script-overruns";
-// Spares ordinary scripts the update of the record.
+constexpr std::string_view kOverrunsItem = "script-overruns";
+// Spares ordinary scripts the update of the metadata item.
 constexpr uint64_t kIgnoredOverrunBytesMax = 1 << 10;
 
-uint64_t ReadOverruns(const keyspace::Records& records) {
-  const keyspace::Records::Text text = records.Find(kOverrunsRecord);
+uint64_t ReadOverruns(const keyspace::Metadata& metadata) {
+  const keyspace::Metadata::Text text = metadata.Find(kOverrunsItem);
   if (text == nullptr) return 0;
   std::string_view in = *text;
   uint64_t bytes = 0;
@@ -36,9 +36,9 @@ uint64_t FreeBytesForScripts() {
 
 }  // namespace
 
-Headroom Headroom::Measure(const keyspace::Records& records,
+Headroom Headroom::Measure(const keyspace::Metadata& metadata,
                            const keyspace::StoredProgram* program) {
-  const uint64_t seen = ReadOverruns(records);  // First, so that the free memory reflects them.
+  const uint64_t seen = ReadOverruns(metadata);  // First, so that the free memory reflects them.
   const uint64_t expected = program != nullptr ? program->habits->extra_bytes.load() : 0;
   return {.free = FreeBytesForScripts(),
           .reserved = expected == UINT64_MAX ? 0 : ReservationFor(expected),
@@ -53,17 +53,17 @@ uint64_t Headroom::ReservationFor(uint64_t bytes) {
 uint64_t Headroom::Allowance() const { return free / 4 * 3; }
 
 // Other scripts may take the quarter that the allowance leaves.
-bool Headroom::IsUsedUp(const keyspace::Records& records) const {
-  return ReadOverruns(records) > overruns + Allowance() / 3;
+bool Headroom::IsUsedUp(const keyspace::Metadata& metadata) const {
+  return ReadOverruns(metadata) > overruns + Allowance() / 3;
 }
 
-void Headroom::Settle(uint64_t bytes, keyspace::Records& records) const {
+void Headroom::Settle(uint64_t bytes, keyspace::Metadata& metadata) const {
   if (bytes <= reserved + kIgnoredOverrunBytesMax) return;
   // Passing the bytes through the account brings its next sample forward.
   memory::Reservation(memory::Use::kWrites).Resize(bytes - reserved);
   std::string text;
-  PutFixed(&text, ReadOverruns(records) + bytes - reserved);
-  records.Set(kOverrunsRecord, std::move(text));
+  PutFixed(&text, ReadOverruns(metadata) + bytes - reserved);
+  metadata.Set(kOverrunsItem, std::move(text));
 }
 
 }  // namespace kiwi::commands

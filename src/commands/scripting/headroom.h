@@ -10,7 +10,7 @@
 #include <cstdint>
 #include <string_view>
 
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/scripts.h"
 
 namespace kiwi::commands {
@@ -25,7 +25,8 @@ struct Headroom {
   uint64_t overruns = 0;  // The replicated counter.
 
   // `program` is null if it is not known yet. Thread-safe.
-  static Headroom Measure(const keyspace::Records& records, const keyspace::StoredProgram* program);
+  static Headroom Measure(const keyspace::Metadata& metadata,
+                          const keyspace::StoredProgram* program);
 
   // Returns how much to reserve for scripts whose recent calls took `bytes`. The result fits into
   // the free memory, so a script's past never keeps it from running. Thread-safe.
@@ -34,9 +35,9 @@ struct Headroom {
   // Returns the limit for the call's Lua heap, and for its growth beyond its arguments.
   uint64_t Allowance() const;
   // Returns true if the call must not start. Only the applier may call this and Settle.
-  bool IsUsedUp(const keyspace::Records& records) const;
+  bool IsUsedUp(const keyspace::Metadata& metadata) const;
   // Records that the call has stored `bytes` beyond its arguments.
-  void Settle(uint64_t bytes, keyspace::Records& records) const;
+  void Settle(uint64_t bytes, keyspace::Metadata& metadata) const;
 };
 
 }  // namespace kiwi::commands

@@ -264,10 +264,10 @@ void NoteScriptEnd(const Context& ctx, lua::Stop stop, size_t reply_begin) {
 
 // Returns why a logged call must not start now, or an empty string.
 std::string_view BusyError(const Context& ctx, const ScriptAdmission& admission) {
-  const keyspace::Records& records = ctx.keyspace.records();
-  if (FollowsRunaways(records, ctx.db.access())) return kAfterRunaways;
+  const keyspace::Metadata& metadata = ctx.keyspace.metadata();
+  if (FollowsRunaways(metadata, ctx.db.access())) return kAfterRunaways;
   if (ctx.budget != nullptr) return {};  // A transaction checks the headroom before it starts.
-  return admission.headroom && admission.headroom->IsUsedUp(records) ? kHeadroomUsedUp : "";
+  return admission.headroom && admission.headroom->IsUsedUp(metadata) ? kHeadroomUsedUp : "";
 }
 
 // Runs the program and charges its work to the host's budget. Returns true if the program must be
@@ -312,7 +312,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)
-    NoteRunaway(ctx.keyspace.records(), ctx.db.access());
+    NoteRunaway(ctx.keyspace.metadata(), ctx.db.access());
   budget.set_work_left(limit - result.work - result.setup_work - CopyWork(program.text.size()));
   if (result.compiled && !target.replicated && target.script != nullptr) {
     ctx.keyspace.scripts().Remember(target.script);
@@ -342,7 +342,7 @@ void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count
   const size_t begin = ctx.reply.buffer().size();
   RunProgram(ctx, target, key_count, heap_bytes_max, host);
   const auto bytes = static_cast<uint64_t>(std::max<int64_t>(allowed - budget.growth_left(), 0));
-  if (admission.headroom) admission.headroom->Settle(bytes, ctx.keyspace.records());
+  if (admission.headroom) admission.headroom->Settle(bytes, ctx.keyspace.metadata());
 
   // A refused call says nothing about the next one.
   if (admission.out_of_memory &&
@@ -389,7 +389,7 @@ void RunScript(Context& ctx) {
   }
   lua::WatchedCall watched(target.name, ctx.args, function, /*killable=*/!applied);
   const acl::AclUserRef logged_user =
-      name.user ? acl::UserInRecords(ctx.keyspace.records(), *name.user) : nullptr;
+      name.user ? acl::UserInMetadata(ctx.keyspace.metadata(), *name.user) : nullptr;
   if (name.user && logged_user == nullptr) {
     return ctx.reply.Error("NOPERM The user who called the script was deleted");
   }

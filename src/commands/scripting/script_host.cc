@@ -24,7 +24,7 @@
 #include "keyspace/change.h"
 #include "keyspace/defrag_cursor.h"
 #include "keyspace/json/path.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/tier/tier.h"
 #include "keyspace/write_checksum.h"
@@ -89,17 +89,17 @@ keyspace::StripeSet StripesOf(const Command& command, Args args) {
 // Ensures that each script gets a different result from TIME. Returns `unix_us`, increased if
 // necessary to exceed the previous script's time, and records the result. Only the applier calls
 // this, with every stripe locked in exclusive mode.
-int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
-  constexpr std::string_view kRecord = "script-time";
+int64_t ClaimUniqueTime(keyspace::Metadata& metadata, int64_t unix_us) {
+  constexpr std::string_view kScriptTimeItem = "script-time";
   // If the recorded time is ahead of `unix_us` by more than this, the wall clock must have been set
   // back, and TIME follows it.
   constexpr int64_t kLeadUsMax = 1'000'000;
-  const keyspace::Records::Text last = records.Find(kRecord);
+  const keyspace::Metadata::Text last = metadata.Find(kScriptTimeItem);
   int64_t last_us = 0;
   if (last != nullptr && ParseInt64(*last, &last_us) && last_us < unix_us + kLeadUsMax) {
     unix_us = std::max(unix_us, last_us + 1);
   }
-  records.Set(kRecord, std::to_string(unix_us));
+  metadata.Set(kScriptTimeItem, std::to_string(unix_us));
   return unix_us;
 }
 
@@ -307,7 +307,7 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
 void ScriptHost::Publish(const Command& command, Args args, resp::ReplyWriter& reply) {
   const SubscriptionKind kind = PublishedKind(command);
   std::optional<uint64_t> count = 0;
-  if (uses_reply_) count = receivers_.Find(kind, args[1], ctx_.keyspace.records(), budget());
+  if (uses_reply_) count = receivers_.Find(kind, args[1], ctx_.keyspace.metadata(), budget());
   if (!count) {
     return reply.Error(
         "ERR The message was not published, because its receivers cannot be counted. Ignore the "
@@ -330,7 +330,7 @@ void ScriptHost::Select(Args args, resp::ReplyWriter& reply) {
 void ScriptHost::Time(resp::ReplyWriter& reply) {
   if (unix_us_ == 0) {
     unix_us_ = ctx_.db.access().ToUnixMs(ctx_.db.display_ms()) * 1000;
-    if (options_.may_write) unix_us_ = ClaimUniqueTime(ctx_.keyspace.records(), unix_us_);
+    if (options_.may_write) unix_us_ = ClaimUniqueTime(ctx_.keyspace.metadata(), unix_us_);
   }
   reply.Array(2);
   reply.BulkInteger(unix_us_ / 1'000'000);
@@ -394,14 +394,14 @@ std::string ReceiverCounts::Encode(const PubsubView& pubsub, Args channels,
 }
 
 std::optional<uint64_t> ReceiverCounts::Find(SubscriptionKind kind, std::string_view channel,
-                                             const keyspace::Records& records, Budget& budget) {
+                                             const keyspace::Metadata& metadata, Budget& budget) {
   if (encoded_.empty()) return 0;
   if (!std::exchange(decoded_, true)) Decode();
   const auto found = counts_.find({kind, channel});
   if (found != counts_.end()) return found->second;
   if (encoded_.front() == kCountsOnly) return 1;
   if (!delta_) return std::nullopt;
-  return delta_->Count(kind, channel, records, budget);
+  return delta_->Count(kind, channel, metadata, budget);
 }
 
 void ReceiverCounts::Decode() {

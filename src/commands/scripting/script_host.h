@@ -42,7 +42,7 @@ class ReceiverCounts {
 
   // Returns the count, or nullopt if it is unknown. Charges `budget` for the search.
   std::optional<uint64_t> Find(SubscriptionKind kind, std::string_view channel,
-                               const keyspace::Records& records, Budget& budget);
+                               const keyspace::Metadata& metadata, Budget& budget);
 
  private:
   void Decode();

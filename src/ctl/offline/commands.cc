@@ -213,14 +213,14 @@ std::optional<CheckpointReport> CheckCheckpoint(const OfflineSource& source,
   const raft::Membership& group = report->meta.membership;
   Print(fmt::format("checkpoint {} index={} keys={} cluster={} shard={} generation={}\n{}", path,
                     report->meta.index, report->keys, group.cluster_id, group.shard,
-                    identity::GenerationNumber(group.generation), report->salvage_record),
+                    identity::GenerationNumber(group.generation), report->salvage_item),
         Listed("checkpoints", {{"path", path},
                                {"index", report->meta.index},
                                {"keys", report->keys},
                                {"cluster_id", std::to_string(group.cluster_id)},
                                {"shard", group.shard},
                                {"generation", identity::GenerationNumber(group.generation)},
-                               {"salvaged", report->salvage_record}}));
+                               {"salvaged", report->salvage_item}}));
   if (report->shard.sharded())
     PrintLine(fmt::format("this checkpoint holds only shard {}", report->shard.id));
   return *report;
@@ -608,7 +608,7 @@ class Rebuild {
     });
   }
 
-  // Writes the new checkpoint. The list of dropped keys is stored in it as kSalvageRecord.
+  // Writes the new checkpoint. The list of dropped keys is stored in it as kSalvageItem.
   Status Save() {
     if (!left_out_.empty()) RecordLeftOut();
     applier_.BeginCheckpoint(meta_, MayBlock::kYes);
@@ -627,8 +627,8 @@ class Rebuild {
   void RecordLeftOut() {
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::All(),
                                     keyspace::LockMode::kExclusive);
-    const auto earlier = keyspace_.records().Find(kSalvageRecord);
-    keyspace_.records().Set(kSalvageRecord, (earlier ? *earlier : "") + left_out_);
+    const auto earlier = keyspace_.metadata().Find(kSalvageItem);
+    keyspace_.metadata().Set(kSalvageItem, (earlier ? *earlier : "") + left_out_);
     // Restart the checksum, because dropping keys has changed the data outside the log.
     keyspace_.checksum().Restart(meta_.index);
   }

@@ -299,8 +299,8 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(count).WithContext(path));
   report.memory_bytes = part.memory_bytes();  // Still counts the parts that have been dropped.
-  report.shard = commands::LoadShardState(part.records());
-  if (const auto text = part.records().Find(kSalvageRecord)) report.salvage_record = *text;
+  report.shard = commands::LoadShardState(part.metadata());
+  if (const auto text = part.metadata().Find(kSalvageItem)) report.salvage_item = *text;
   return report;
 }
 

@@ -103,8 +103,8 @@ Status CheckLogContinues(const raft::LogReader& log, raft::LogIndex applied_inde
 
 // --- checkpoints and backups ---
 
-// The name of the keyspace record that lists the keys dropped by `kiwi-ctl salvage`, one per line.
-inline constexpr std::string_view kSalvageRecord = "salvage";
+// The name of the metadata item that lists the keys dropped by `kiwi-ctl salvage`, one per line.
+inline constexpr std::string_view kSalvageItem = "salvage";
 
 struct StoredCheckpoint {
   // A temporary copy, needed only if a storage engine's database holds the checkpoint; otherwise
@@ -124,7 +124,7 @@ struct CheckpointReport {
   uint64_t keys = 0;  // Includes unloadable keys, but not those in slots that the shard hides.
   uint64_t memory_bytes = 0;  // An estimate of the memory that all keys need.
   std::vector<keyspace::UnloadableKey> unloadable;
-  std::string salvage_record;
+  std::string salvage_item;
   shards::ShardState shard;
 
   // Returns kCorruption if a server would refuse to load the file. The message lists each

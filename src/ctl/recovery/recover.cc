@@ -251,7 +251,7 @@ Result<SourceFile> Sources::ReadFile(const std::string& origin, const backup::Ta
                      .name = image.name(),
                      .unix_ms = image.unix_ms(),
                      .meta = image.host().meta,
-                     .state = commands::LoadShardState(image.keyspace().records()),
+                     .state = commands::LoadShardState(image.keyspace().metadata()),
                      .memory_bytes = image.keyspace().memory_bytes()};
   for (int db = 1; db < image.keyspace().databases(); ++db)
     file.has_other_databases |= image.db(db).size() != 0;
@@ -308,7 +308,7 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
   KIWI_ASSIGN_OR_RETURN(Image image, Image::Load({.path = first.path, .keep_ttl = first.keep_ttl},
                                                  options_->keys, level, &SystemClock()));
   // Remove the old shard state. A command in the bootstrap record sets the new one.
-  image.keyspace().records().Remove(commands::kShardRecord);
+  image.keyspace().metadata().Remove(commands::kShardItem);
   image.DropSlots([&first](uint16_t slot) { return !first.slots.Contains(slot); });
   for (const Part& part : std::span(parts).subspan(1)) {
     if (part.slots.empty()) continue;
@@ -882,7 +882,7 @@ class Recovery {
       ShowLine("note", keyspace::StateKindsExcept({kKeys, kUsers}) +
                            " keep the newest version that a node has");
     }
-    for (const identity::Reservation& reservation : part.plan.record.reservations)
+    for (const identity::MemberReservation& reservation : part.plan.record.reservations)
       ShowLine("uses", NameNode(*group.Find(reservation.node)));
     for (const raft::Member& member : part.plan.absent)
       AddLine("stop",

@@ -14,7 +14,7 @@ size_t BytesOfName(std::string_view name) {
 size_t BytesOfProducer(const StreamProducers::Producer& producer) {
   constexpr size_t kChunkBytes = 256;
   return AllocationSize(Cow<StreamProducers::Producer>::kNodeBytes) + BytesOfName(*producer.name) +
-         kChunkBytes + 3 * sizeof(StreamProducers::Record) * (producer.by_age.size() + 1);
+         kChunkBytes + 3 * sizeof(StreamProducers::IdmpRecord) * (producer.by_age.size() + 1);
 }
 
 }  // namespace
@@ -30,7 +30,7 @@ bool StreamProducers::HasExpired(StreamId id, int64_t unix_ms) const {
 std::optional<StreamId> StreamProducers::Find(std::string_view producer, std::string_view message,
                                               int64_t unix_ms) const {
   const Cow<Producer>* const found = producers_.Find(producer);
-  const Record* const record = found == nullptr ? nullptr : (*found)->by_name.Find(message);
+  const IdmpRecord* const record = found == nullptr ? nullptr : (*found)->by_name.Find(message);
   if (record == nullptr || HasExpired(record->id, unix_ms)) return std::nullopt;
   return record->id;
 }
@@ -58,8 +58,8 @@ void StreamProducers::Change(std::string_view name, FunctionRef<void(Producer&)>
   }
 }
 
-void StreamProducers::Remove(Producer& producer, const Record& record) {
-  const Record removed = *producer.by_name.Take(*record.name);
+void StreamProducers::Remove(Producer& producer, const IdmpRecord& record) {
+  const IdmpRecord removed = *producer.by_name.Take(*record.name);
   producer.by_age.Erase(ByAge()(removed));
   bytes_ -= BytesOfName(*removed.name);
   --records_;
@@ -67,7 +67,7 @@ void StreamProducers::Remove(Producer& producer, const Record& record) {
 
 void StreamProducers::Add(std::string_view producer, std::string_view message, StreamId id) {
   Change(producer, [&](Producer& own) {
-    if (const Record* const old = own.by_name.Find(message)) Remove(own, *old);
+    if (const IdmpRecord* const old = own.by_name.Find(message)) Remove(own, *old);
     if (own.by_age.size() >= limits.records) Remove(own, own.by_age.front());
     own.by_age.Insert(own.by_name.Insert({Cow(std::string(message)), id}));
     bytes_ += BytesOfName(message);
@@ -99,7 +99,7 @@ void StreamProducers::Save(ValueSink& out) const {
   ForEach([&](const Producer& producer) {
     out.AppendString(*producer.name);
     out.AppendVarint(producer.by_age.size());
-    producer.by_age.ForEach([&](const Record& record) {
+    producer.by_age.ForEach([&](const IdmpRecord& record) {
       out.AppendString(*record.name);
       record.id.Save(out);
     });

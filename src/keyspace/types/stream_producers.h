@@ -39,22 +39,22 @@ class StreamProducers {
     bool operator==(const Limits&) const = default;
   };
 
-  struct Record {
+  struct IdmpRecord {
     Cow<std::string> name;
     StreamId id;
   };
   struct ByName {
-    std::string_view operator()(const Record& record) const { return *record.name; }
+    std::string_view operator()(const IdmpRecord& record) const { return *record.name; }
   };
   struct ByAge {
-    std::pair<StreamId, std::string_view> operator()(const Record& record) const {
+    std::pair<StreamId, std::string_view> operator()(const IdmpRecord& record) const {
       return {record.id, *record.name};
     }
   };
   struct Producer {
     Cow<std::string> name;
-    SortedChunks<Record, ByName> by_name;
-    SortedChunks<Record, ByAge> by_age;
+    SortedChunks<IdmpRecord, ByName> by_name;
+    SortedChunks<IdmpRecord, ByAge> by_age;
   };
 
   Limits limits;            // Must be valid. Call Clear when they change.
@@ -91,10 +91,11 @@ class StreamProducers {
 
   bool HasExpired(StreamId id, int64_t unix_ms) const;
   void Change(std::string_view name, FunctionRef<void(Producer&)> change);
-  void Remove(Producer& producer, const Record& record);
+  void Remove(Producer& producer, const IdmpRecord& record);
 
   SortedChunks<Cow<Producer>, ProducerName> producers_;  // Each has at least one record.
-  SortedChunks<Record, ByAge> oldest_;  // Each producer's name, with the id of its oldest record.
+  SortedChunks<IdmpRecord, ByAge>
+      oldest_;  // Each producer's name, with the id of its oldest record.
   size_t records_ = 0;
   size_t bytes_ = 0;  // Memory of the producers and their records.
 };

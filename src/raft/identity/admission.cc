@@ -40,7 +40,7 @@ Status CheckInitialMember(const Surveyed& node, size_t count) {
 
 // Returns true if accepting the token would give the node a role and a disk id.
 bool MakesMember(const JoinToken& token, const NodeView& node) {
-  const Reservation* const reservation = FindReservation(token, node);
+  const MemberReservation* const reservation = FindReservation(token, node);
   if (reservation == nullptr) return false;
   const raft::Member* const member = token.membership.Find(reservation->node);
   return member != nullptr && member->disk_id != 0 && token.membership.HasRole(member->id);
@@ -89,11 +89,11 @@ Status CheckCloneLevel(std::span<const NodeView* const> nodes) {
 
 void AssignRoles(uint64_t voters_max, JoinToken* record) {
   raft::Membership& membership = record->membership;
-  const auto is_standby = [&membership](const Reservation& reservation) {
+  const auto is_standby = [&membership](const MemberReservation& reservation) {
     return membership.Find(reservation.node)->standby;
   };
   const bool only_standbys = std::ranges::all_of(record->reservations, is_standby);
-  for (const Reservation& reservation : record->reservations) {
+  for (const MemberReservation& reservation : record->reservations) {
     if (is_standby(reservation) && !only_standbys && reservation.node != record->donor) continue;
     if (voters_max == 0 || membership.voters.size() < voters_max)
       membership.voters.push_back(reservation.node);
@@ -188,10 +188,10 @@ Status CheckListened(std::span<const Surveyed> nodes) {
 }
 
 Status CheckUnspent(std::span<const Surveyed> nodes, const JoinToken& record) {
-  std::set<const Reservation*> unspent;
+  std::set<const MemberReservation*> unspent;
   for (const Surveyed& node : nodes) {
     if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
-    if (const Reservation* const reservation = FindReservation(record, *node.view))
+    if (const MemberReservation* const reservation = FindReservation(record, *node.view))
       unspent.insert(reservation);
   }
   if (unspent.size() == record.reservations.size()) return {};
@@ -329,7 +329,7 @@ Result<JoinToken> Appoint(const raft::Membership& membership, raft::NodeId leade
 }
 
 Status CheckToken(const NodeView& self, const JoinToken& token) {
-  const Reservation* const reservation = FindReservation(token, self);
+  const MemberReservation* const reservation = FindReservation(token, self);
   if (reservation == nullptr) return Refused("the node has another disk by now");
   const raft::Membership& group = token.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(group.FeatureLevel(), self.self.feature_level));
@@ -354,7 +354,7 @@ bool HasTaken(const NodeView& self, const JoinToken& token) {
   const raft::Member* const member = token.membership.Find(self.self.id);
   return self.membership.generation == token.membership.generation && member != nullptr &&
          member->disk_id == self.self.disk_id &&
-         std::ranges::count(token.reservations, member->id, &Reservation::node) != 0;
+         std::ranges::count(token.reservations, member->id, &MemberReservation::node) != 0;
 }
 
 const JoinToken* OfferedRecord(const NodeView& self, const NodeView& other) {

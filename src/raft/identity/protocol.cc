@@ -33,7 +33,7 @@ Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_key
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const JoinToken& record) {
   KIWI_DCHECK(!record.reservations.empty(), "a bootstrap record names at least one disk");
   std::vector<Address> addresses;
-  for (const Reservation& reservation : record.reservations) {
+  for (const MemberReservation& reservation : record.reservations) {
     const auto node = std::ranges::find_if(surveyed, [&reservation](const Surveyed& s) {
       return s.view && AddressOf(s.view->self) == reservation.address;
     });

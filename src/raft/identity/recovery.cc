@@ -133,7 +133,7 @@ void AssertRecoveryPlan(const RecoveryPlan& plan, const RecoveryRequest& request
   KIWI_DCHECK(record.reservations.size() == plan.initial_members.size(),
               "only the disks that answer get a reservation");
   for (const raft::NodeId voter : next.voters) {
-    KIWI_DCHECK(std::ranges::count(record.reservations, voter, &Reservation::node) != 0,
+    KIWI_DCHECK(std::ranges::count(record.reservations, voter, &MemberReservation::node) != 0,
                 "an absent member does not vote");
   }
 

@@ -39,7 +39,7 @@ Status CheckMember(const raft::Member& member) {
 }
 
 bool JoinToken::Valid() const {
-  const auto named = [this](const Reservation& reservation) {
+  const auto named = [this](const MemberReservation& reservation) {
     const raft::Member* const member = membership.Find(reservation.node);
     return member != nullptr && member->disk_id != 0 && membership.HasRole(reservation.node);
   };
@@ -56,10 +56,11 @@ bool JoinToken::Valid() const {
 
 bool NodeView::Valid() const { return disk <= Disk::kDamaged && IsValid(membership); }
 
-const Reservation* FindReservation(const JoinToken& token, const NodeView& node) {
-  const auto reservation = std::ranges::find_if(token.reservations, [&node](const Reservation& s) {
-    return s.disk == node.self.disk_id && s.address == AddressOf(node.self);
-  });
+const MemberReservation* FindReservation(const JoinToken& token, const NodeView& node) {
+  const auto reservation =
+      std::ranges::find_if(token.reservations, [&node](const MemberReservation& s) {
+        return s.disk == node.self.disk_id && s.address == AddressOf(node.self);
+      });
   return reservation == token.reservations.end() ? nullptr : &*reservation;
 }
 

@@ -60,13 +60,13 @@ Status CheckMember(const raft::Member& member);
 
 // The part of a JoinToken that reserves member id `node` for one specific node, identified by its
 // address and disk id.
-struct Reservation {
+struct MemberReservation {
   raft::NodeId node = raft::kNoNode;
   Address address;  // The address that the node itself announces.
   uint64_t disk = 0;
 
   static auto Fields(auto& s) { return std::tie(s.node, s.address, s.disk); }
-  bool operator==(const Reservation&) const = default;
+  bool operator==(const MemberReservation&) const = default;
 };
 
 // A one-time permission for the disks in `reservations` to become members of a shard; there is no
@@ -75,7 +75,7 @@ struct Reservation {
 // `membership`, so no token works twice.
 struct JoinToken {
   raft::Membership membership;
-  std::vector<Reservation> reservations;
+  std::vector<MemberReservation> reservations;
   // The member that supplies the data to the others. If there is no donor, all members begin empty.
   raft::NodeId donor = raft::kNoNode;
   // The name of the donor's staged file (NodeView::staged), which holds the shard's data. If empty,
@@ -186,8 +186,8 @@ struct NodeView {
 inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
   return a.cluster_id != 0 && a.cluster_id == b.cluster_id && a.shard == b.shard;
 }
-// Returns the Reservation that matches the node's address and disk id, or null.
-const Reservation* FindReservation(const JoinToken& token, const NodeView& node);
+// Returns the MemberReservation that matches the node's address and disk id, or null.
+const MemberReservation* FindReservation(const JoinToken& token, const NodeView& node);
 // Adds the node to the token's reservations and membership as member `id`, with a new disk id.
 void AddReservation(const NodeView& node, raft::NodeId id, Entropy entropy, JoinToken* token);
 

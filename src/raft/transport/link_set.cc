@@ -36,7 +36,7 @@ void LinkSet::CloseStaleIfDue() {
   for (auto& [key, record] : links_) CloseIfStale(*record);
 }
 
-void LinkSet::CloseIfStale(Record& record) {
+void LinkSet::CloseIfStale(LinkRecord& record) {
   Link& link = *record.link;
   const auto close = [&link](const char* why) {
     link.Close(LinkError::kReset, Status(StatusCode::kAborted, why));
@@ -56,7 +56,7 @@ void LinkSet::CloseIfStale(Record& record) {
   }
 }
 
-bool LinkSet::IsCurrent(const Record& record) const {
+bool LinkSet::IsCurrent(const LinkRecord& record) const {
   return !context_.stopping.load() && record.group_version == context_.group_version.load() &&
          !record.peer->gone.load() && record.peer->Accepts(record.link->identity().disk_id);
 }
@@ -102,7 +102,7 @@ std::shared_ptr<SendQueue> LinkSet::MakeQueue(StreamKind stream) {
 }
 
 void LinkSet::OnLinkDown(Link& link, LinkError error, const Status& reason) {
-  Record& record = *RecordOf(link);
+  LinkRecord& record = *RecordOf(link);
   held_count_ -= record.held.size();
   record.held.Clear();
   if (record.peer != nullptr) record.peer->Count(error);
@@ -116,7 +116,7 @@ bool LinkSet::Cut(const Link& link) const {
 }
 
 void LinkSet::OnLinkMessage(Link& link, Message&& message) {
-  Record& record = *RecordOf(link);
+  LinkRecord& record = *RecordOf(link);
   if (!IsCurrent(record)) return;
   if (!context_.faults.active() && held_count_ == 0)
     return context_.handler->OnMessage(std::move(message));
@@ -128,7 +128,7 @@ void LinkSet::OnLinkMessage(Link& link, Message&& message) {
 }
 
 void LinkSet::OnLinkService(Link& link, ServiceKind kind, std::string&& payload) {
-  Record& record = *RecordOf(link);
+  LinkRecord& record = *RecordOf(link);
   if (!IsCurrent(record)) return;
   if (!context_.faults.active() && held_count_ == 0)
     return context_.handler->OnService(link.peer(), kind, std::move(payload));
@@ -137,7 +137,7 @@ void LinkSet::OnLinkService(Link& link, ServiceKind kind, std::string&& payload)
                  context_.faults.EvaluateService(link.peer(), context_.options.self));
 }
 
-void LinkSet::DelayOrDeliver(Record& record, Incoming&& incoming,
+void LinkSet::DelayOrDeliver(LinkRecord& record, Incoming&& incoming,
                              const fault::LinkVerdict& verdict) {
   if (!record.held.Wants(verdict)) return Deliver(record, std::move(incoming));
   if (record.held.size() < kHeldMax) {
@@ -161,7 +161,7 @@ bool LinkSet::ReleaseHeld() {
   return held_count_ != before;
 }
 
-void LinkSet::Deliver(Record& record, Incoming&& incoming) {
+void LinkSet::Deliver(LinkRecord& record, Incoming&& incoming) {
   if (incoming.is_message) {
     context_.handler->OnMessage(std::move(incoming.message));
   } else {
@@ -181,11 +181,11 @@ DataLinks::DataLinks(const LinkContext* context, net::Loop* loop) : LinkSet(cont
   });
 }
 
-void DataLinks::Adopt(const std::shared_ptr<Record>& record) {
+void DataLinks::Adopt(const std::shared_ptr<LinkRecord>& record) {
   record->link->MoveTo(loop(), [this, record] { OnArrived(record); });
 }
 
-void DataLinks::OnArrived(const std::shared_ptr<Record>& record) {
+void DataLinks::OnArrived(const std::shared_ptr<LinkRecord>& record) {
   Link& link = *record->link;
   for (auto& [key, old] : links_) {
     if (old->link->peer() != link.peer()) continue;
@@ -201,7 +201,7 @@ void DataLinks::OnArrived(const std::shared_ptr<Record>& record) {
   context_.handler->OnDataUp(link.peer());
 }
 
-void DataLinks::OnDown(Record& record, LinkError error, const Status& reason) {
+void DataLinks::OnDown(LinkRecord& record, LinkError error, const Status& reason) {
   const Link& link = *record.link;
   record.peer->DropQueue(QueueUse::kData, link.queue());
   if (context_.stopping.load()) return;

@@ -96,7 +96,7 @@ class LinkSet : public LinkOwner {
     ServiceKind kind = 0;
     std::string payload;
   };
-  struct Record {
+  struct LinkRecord {
     std::unique_ptr<Link> link;
     std::shared_ptr<Peer> peer;  // null for an accepted link that is not identified yet
     uint64_t group_version = 0;  // as of the start of the handshake
@@ -114,7 +114,7 @@ class LinkSet : public LinkOwner {
   void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;
   void OnLinkDown(Link& link, LinkError error, const Status& reason) final;
   // Reports that the record's link is closed. Its delayed messages are dropped by then.
-  virtual void OnDown(Record& record, LinkError error, const Status& reason) = 0;
+  virtual void OnDown(LinkRecord& record, LinkError error, const Status& reason) = 0;
 
   // Call these once in each iteration. ReleaseHeld returns true if it has delivered a message.
   void CloseStaleIfDue();
@@ -123,19 +123,21 @@ class LinkSet : public LinkOwner {
   bool WantsPump();
   void Tick();
 
-  void CloseIfStale(Record& record);
+  void CloseIfStale(LinkRecord& record);
   std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);
-  const std::shared_ptr<Record>& RecordOf(const Link& link) { return links_.find(&link)->second; }
+  const std::shared_ptr<LinkRecord>& RecordOf(const Link& link) {
+    return links_.find(&link)->second;
+  }
 
   const LinkContext& context_;
-  std::unordered_map<const Link*, std::shared_ptr<Record>> links_;
+  std::unordered_map<const Link*, std::shared_ptr<LinkRecord>> links_;
 
  private:
   bool Cut(const Link& link) const;
   // Returns false if the link is about to be closed, so that its messages must not count.
-  bool IsCurrent(const Record& record) const;
-  void Deliver(Record& record, Incoming&& incoming);
-  void DelayOrDeliver(Record& record, Incoming&& incoming, const fault::LinkVerdict& verdict);
+  bool IsCurrent(const LinkRecord& record) const;
+  void Deliver(LinkRecord& record, Incoming&& incoming);
+  void DelayOrDeliver(LinkRecord& record, Incoming&& incoming, const fault::LinkVerdict& verdict);
 
   net::Loop* const loop_;
   BodyCache bodies_;
@@ -152,7 +154,7 @@ class DataLinks final : public LinkSet {
 
   // Takes over an established link, on the loop that it is leaving. The record is destroyed once
   // the link is down.
-  void Adopt(const std::shared_ptr<Record>& record);
+  void Adopt(const std::shared_ptr<LinkRecord>& record);
   // Has queued messages sent soon. Any thread may call it.
   void Wake();
   // Sends queued messages now. Data loop only.
@@ -161,9 +163,9 @@ class DataLinks final : public LinkSet {
   void Stop();
 
  private:
-  void OnArrived(const std::shared_ptr<Record>& record);
+  void OnArrived(const std::shared_ptr<LinkRecord>& record);
   bool BeforePoll();
-  void OnDown(Record& record, LinkError error, const Status& reason) override;
+  void OnDown(LinkRecord& record, LinkError error, const Status& reason) override;
   void OnLinkGone(Link& link) override { links_.erase(&link); }
 };
 

@@ -34,7 +34,7 @@ namespace kiwi::raft {
 // State of the attempts to open one connection to a peer.
 struct Dial {
   StreamKind stream = StreamKind::kMessages;
-  std::weak_ptr<LinkSet::Record> record;  // Expires once the connection is gone.
+  std::weak_ptr<LinkSet::LinkRecord> record;  // Expires once the connection is gone.
   bool connecting = false;
   int64_t began_ms = 0;                     // Identifies the latest attempt.
   std::string hint;                         // The peer's AddressHint::ip at that time.
@@ -115,7 +115,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   // --- the loop's thread: dialling and accepting ---
   void OnAccept(int fd);
   void AddAccepted(const net::Socket& socket);
-  std::shared_ptr<Record> Add(std::unique_ptr<Link> link, std::shared_ptr<Peer> peer);
+  std::shared_ptr<LinkRecord> Add(std::unique_ptr<Link> link, std::shared_ptr<Peer> peer);
   bool EvictOne();
   // Returns null if the peer has left the table.
   Dial* FindDial(const std::shared_ptr<Peer>& peer, StreamKind stream);
@@ -128,11 +128,11 @@ class Transport::Impl final : private TransportState, public LinkSet {
   void RedialNow(const std::shared_ptr<Peer>& peer);
   void UpdateBreaker(const std::shared_ptr<Peer>& peer);
   void OnEstablished(Link& link) override;
-  void EstablishDialed(Record& record);
-  void EstablishAccepted(Record& record);
-  void OnDown(Record& record, LinkError error, const Status& reason) override;
-  void DownDialed(Record& record, LinkError error, const Status& reason);
-  void DownAccepted(Record& record, LinkError error, const Status& reason);
+  void EstablishDialed(LinkRecord& record);
+  void EstablishAccepted(LinkRecord& record);
+  void OnDown(LinkRecord& record, LinkError error, const Status& reason) override;
+  void DownDialed(LinkRecord& record, LinkError error, const Status& reason);
+  void DownAccepted(LinkRecord& record, LinkError error, const Status& reason);
   void OnLinkGone(Link& link) override;
   void Refused(LinkError error, const std::string& line);
 
@@ -613,9 +613,9 @@ void Transport::Impl::OnConnected(const std::shared_ptr<Peer>& peer, StreamKind 
   dial->record = Add(std::move(link), peer);
 }
 
-std::shared_ptr<LinkSet::Record> Transport::Impl::Add(std::unique_ptr<Link> link,
-                                                      std::shared_ptr<Peer> peer) {
-  auto record = std::make_shared<Record>();
+std::shared_ptr<LinkSet::LinkRecord> Transport::Impl::Add(std::unique_ptr<Link> link,
+                                                          std::shared_ptr<Peer> peer) {
+  auto record = std::make_shared<LinkRecord>();
   record->link = std::move(link);
   record->peer = std::move(peer);
   record->group_version = shared_.group_version.load();
@@ -745,7 +745,7 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
 // --- Established links ---
 
 void Transport::Impl::OnEstablished(Link& link) {
-  const std::shared_ptr<Record> record = RecordOf(link);
+  const std::shared_ptr<LinkRecord> record = RecordOf(link);
   security_.hints().AddRelayed(link.identity());
   const std::optional<AddressHint> source = AddressHints::HintFor(link.identity(), link.address());
   if (source && !link.dialed()) security_.hints().AddObserved(*source);
@@ -759,7 +759,7 @@ void Transport::Impl::OnEstablished(Link& link) {
   data_->Adopt(record);
 }
 
-void Transport::Impl::EstablishDialed(Record& record) {
+void Transport::Impl::EstablishDialed(LinkRecord& record) {
   Link& link = *record.link;
   Peer& peer = *record.peer;
   Dial* const dial = FindDial(record.peer, link.stream());
@@ -787,7 +787,7 @@ void Transport::Impl::EstablishDialed(Record& record) {
   }
 }
 
-void Transport::Impl::EstablishAccepted(Record& record) {
+void Transport::Impl::EstablishAccepted(LinkRecord& record) {
   Link& link = *record.link;
   record.peer = FindPeer(link.peer());
   if (record.peer == nullptr) {  // The peer was removed during the handshake.
@@ -810,11 +810,11 @@ void Transport::Impl::EstablishAccepted(Record& record) {
 
 // --- Broken links ---
 
-void Transport::Impl::OnDown(Record& record, LinkError error, const Status& reason) {
+void Transport::Impl::OnDown(LinkRecord& record, LinkError error, const Status& reason) {
   record.link->dialed() ? DownDialed(record, error, reason) : DownAccepted(record, error, reason);
 }
 
-void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& reason) {
+void Transport::Impl::DownDialed(LinkRecord& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
   Peer& peer = *record.peer;
   Dial* const dial = FindDial(record.peer, link.stream());
@@ -835,7 +835,7 @@ void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& 
   }
 }
 
-void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status& reason) {
+void Transport::Impl::DownAccepted(LinkRecord& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
   // Ignore a link stalled by an injected partition: in a real partition, the connection would never
   // have arrived.

@@ -266,7 +266,7 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
 
 uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
                              const OnReply& on_reply) {
-  struct Record {
+  struct EvictionRecord {
     std::vector<std::string> args;
     std::vector<uint64_t> hashes;
     uint64_t bytes = 0;
@@ -281,7 +281,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
   std::vector<Candidate> sample = Sample(policy, totals, one_in * victims);
   std::ranges::make_heap(sample, {}, &Candidate::score);
 
-  std::map<int, Record> by_db;
+  std::map<int, EvictionRecord> by_db;
   uint64_t bytes = 0;
   {
     MutexLock lock(chosen_mu_);
@@ -292,7 +292,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       const std::string_view key(names_.data() + victim.name_begin, victim.name_size);
       const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
       if (!chosen_.insert(hash).second) continue;
-      Record& record = by_db[victim.db];
+      EvictionRecord& record = by_db[victim.db];
       if (record.args.empty()) {
         record.args.reserve(2 + left);
         record.args = {std::string(commands::kEvictCommand), chosen_at};

@@ -12,7 +12,7 @@
 #include "base/text.h"
 #include "commands/core/handler_call.h"
 #include "commands/shared_state.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "net/resp/reply_writer.h"
 #include "search/index/document.h"
 #include "search/language/schema.h"
@@ -28,8 +28,8 @@ class LoggedIndexChange {
       : db_(*db),
         name_(words[1]),
         rest_(words.begin() + 2, words.end()),
-        index_(commands::ResolveIndexName(db->keyspace().records(), name_)),
-        definition_(db->keyspace().records().Find(std::string(commands::kIndexRecords) + index_)) {}
+        index_(commands::ResolveIndexName(db->keyspace().metadata(), name_)),
+        definition_(db->keyspace().metadata().Find(std::string(commands::kIndexItems) + index_)) {}
 
   // Returns kNotFound for an unknown verb.
   Status Apply(std::string_view verb) {
@@ -98,8 +98,8 @@ class LoggedIndexChange {
   keyspace::Db& db_;
   const std::string_view name_;
   const std::vector<std::string_view> rest_;
-  const std::string index_;                   // Differs from name_ for an alias.
-  const keyspace::Records::Text definition_;  // Null for an unknown index.
+  const std::string index_;                    // Differs from name_ for an alias.
+  const keyspace::Metadata::Text definition_;  // Null for an unknown index.
 };
 
 }  // namespace

@@ -37,7 +37,7 @@ Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text) {
 uint64_t DefinitionBytes(std::span<const std::string_view> args) {
   constexpr uint64_t kIndexBytes = 2048;
   constexpr uint64_t kArgumentBytes = 96;
-  constexpr uint64_t kCopies = 3;  // The record, and two forms of a stop word.
+  constexpr uint64_t kCopies = 3;  // The metadata item, and two forms of a stop word.
   constexpr uint64_t kBytesPerPathByte = 64;
   uint64_t bytes = kIndexBytes;
   uint64_t path_bytes = 0;
@@ -68,16 +68,16 @@ void Catalog::Follow(std::string_view name) {
 
 void Catalog::FollowAll() {
   std::vector<std::string> names = Names();
-  keyspace_.records().ForEach(commands::kIndexRecords, [&](std::string_view record, const auto&) {
-    names.emplace_back(record.substr(commands::kIndexRecords.size()));
+  keyspace_.metadata().ForEach(commands::kIndexItems, [&](std::string_view item, const auto&) {
+    names.emplace_back(item.substr(commands::kIndexItems.size()));
   });
   for (const std::string& name : names) Update(name);
   Publish();
 }
 
 void Catalog::Update(std::string_view name) {
-  keyspace::Records::Text definition =
-      keyspace_.records().Find(std::string(commands::kIndexRecords).append(name));
+  keyspace::Metadata::Text definition =
+      keyspace_.metadata().Find(std::string(commands::kIndexItems).append(name));
   if (definition != nullptr && commands::TargetOfAlias(*definition)) definition = nullptr;
   if (const auto known = by_name_.find(name); known != by_name_.end()) {
     if (definition != nullptr && *definition == *known->second.definition) return;
@@ -87,7 +87,7 @@ void Catalog::Update(std::string_view name) {
   if (definition != nullptr) by_name_.emplace(name, Open(name, std::move(definition)));
 }
 
-Catalog::Entry Catalog::Open(std::string_view name, keyspace::Records::Text definition) {
+Catalog::Entry Catalog::Open(std::string_view name, keyspace::Metadata::Text definition) {
   Entry entry{.definition = std::move(definition)};
   Result<std::shared_ptr<const Schema>> schema = DecodeDefinition(*entry.definition);
   entry.definition_bytes = DefinitionBytes(*entry.definition);
@@ -151,7 +151,7 @@ void Catalog::Publish() {
 std::shared_ptr<Index> Catalog::Find(std::string_view name) const {
   auto found = by_name_.find(name);
   if (found == by_name_.end())
-    found = by_name_.find(commands::ResolveIndexName(keyspace_.records(), name));
+    found = by_name_.find(commands::ResolveIndexName(keyspace_.metadata(), name));
   return found == by_name_.end() ? nullptr : found->second.index;
 }
 

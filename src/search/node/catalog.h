@@ -1,4 +1,4 @@
-// The search indexes of this node, which follow the definitions in the keyspace's records.
+// The search indexes of this node, which follow the definitions in the metadata items.
 #pragma once
 
 #include <atomic>
@@ -18,18 +18,18 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "search/language/schema.h"
 #include "search/node/index.h"
 
 namespace kiwi::search {
 
-// These convert between a schema and the text of its record (docs/formats.md).
+// These convert between a schema and the text of its metadata item (docs/formats.md).
 std::string EncodeDefinition(const Schema& schema);
 Result<std::shared_ptr<const Schema>> DecodeDefinition(std::string_view text);
 
 // Estimates the memory of an empty index from the arguments of FT.CREATE, or from the text of its
-// record. The budget of logged commands depends on the result, so a change needs a feature level.
+// item. The budget of logged commands depends on the result, so a change needs a feature level.
 uint64_t DefinitionBytes(std::span<const std::string_view> args);
 uint64_t DefinitionBytes(std::string_view text);
 
@@ -43,7 +43,7 @@ class Catalog {
   Catalog(keyspace::Keyspace* keyspace, std::string crash_path);
 
   // --- these require all stripes in exclusive mode, unless no entry is applied yet ---
-  // Makes the index `name` match its record.
+  // Makes the index `name` match its metadata item.
   void Follow(std::string_view name) KIWI_EXCLUDES(mu_);
   void FollowAll() KIWI_EXCLUDES(mu_);
 
@@ -75,13 +75,13 @@ class Catalog {
 
  private:
   struct Entry {
-    keyspace::Records::Text definition;
+    keyspace::Metadata::Text definition;
     std::shared_ptr<Index> index;
     Status disabled = {};
     uint64_t definition_bytes = 0;
   };
 
-  Entry Open(std::string_view name, keyspace::Records::Text definition);
+  Entry Open(std::string_view name, keyspace::Metadata::Text definition);
   void Close(const Entry& entry) KIWI_EXCLUDES(mu_);
   void Update(std::string_view name) KIWI_EXCLUDES(mu_);
   void Publish() KIWI_EXCLUDES(mu_);
@@ -96,7 +96,7 @@ class Catalog {
   Backlog backlog_;
   std::atomic<uint64_t> bytes_{0};
 
-  // The stripe locks guard these fields, as they guard the records.
+  // The stripe locks guard these fields, as they guard the metadata items.
   std::optional<std::string> crashed_;  // The index on which the last run crashed.
   std::map<std::string, Entry, std::less<>> by_name_;
   std::multimap<std::string_view, Index*> by_prefix_;  // Points into the enabled indexes' schemas.

@@ -147,7 +147,7 @@ class Index {
 
   const std::string& name() const { return name_; }
   const std::shared_ptr<const Schema>& schema() const { return schema_; }
-  uint64_t checksum() const { return checksum_; }  // Covers the text of the definition's record.
+  uint64_t checksum() const { return checksum_; }  // Covers the stored text of the definition.
 
   // --- for the applier, which holds the key's stripe, or all stripes, exclusively ---
   // Queues a changed key, unless the scan has yet to reach it. If the queues have grown too large,

@@ -75,8 +75,8 @@ Service::Service(keyspace::Keyspace* keyspace, commands::KeyspaceView* access,
     stop_ns_ = SystemClock().MonotonicNs() + kStopGraceNs;
     Tick();
   });
-  keyspace_.records().AddListener(this);
-  OnRecordsReplaced();
+  keyspace_.metadata().AddListener(this);
+  OnMetadataReplaced();
 }
 
 void Service::Start() {
@@ -101,15 +101,15 @@ bool Service::FitsOtherMembers(uint64_t bytes) {
 
 // --- the applier ---
 
-void Service::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (!name.starts_with(commands::kIndexRecords)) return;
-  name.remove_prefix(commands::kIndexRecords.size());
+void Service::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {
+  if (!name.starts_with(commands::kIndexItems)) return;
+  name.remove_prefix(commands::kIndexItems.size());
   catalog_.Follow(name);
   if (const auto index = catalog_.Find(name); index && catching_up_) index->NoteLoading();
   OnCatalogChanged();
 }
 
-void Service::OnRecordsReplaced() {
+void Service::OnMetadataReplaced() {
   const bool had_any = !catalog_.empty();
   catalog_.FollowAll();
   if (!had_any && catalog_.empty()) return;

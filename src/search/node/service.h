@@ -20,7 +20,7 @@
 #include "commands/core/server_view.h"
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 #include "request/admission.h"
 #include "search/aggregate/execution.h"
 #include "search/language/request.h"
@@ -39,7 +39,7 @@ inline constexpr rpc::Method<uint64_t, bool> kDefinitionFits{"search.fits", 1s};
 bool DefinitionFits(uint64_t bytes);
 
 // The class is thread-safe, except where noted.
-class Service final : private keyspace::RecordListener,
+class Service final : private keyspace::MetadataListener,
                       private keyspace::DocumentListener,
                       private request::WriteThrottle {
  public:
@@ -87,8 +87,8 @@ class Service final : private keyspace::RecordListener,
   void AddStats(metrics::Report& out);
 
  private:
-  void OnRecordChanged(std::string_view name, const std::string* text) override;
-  void OnRecordsReplaced() override;
+  void OnMetadataChanged(std::string_view name, const std::string* text) override;
+  void OnMetadataReplaced() override;
   void OnDocumentChanged(uint16_t slot, std::string_view key) override;
   void OnDocumentsReplaced() override;
   bool FallsBehind() const override { return indexer_.FallsBehind(); }

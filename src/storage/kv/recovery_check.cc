@@ -34,15 +34,15 @@ bool AllZeros(std::string_view bytes) {
   return std::all_of(bytes.begin(), bytes.end(), [](char c) { return c == 0; });
 }
 
-struct Record {
+struct WalRecordHeader {
   uint32_t crc;
   size_t length;
   unsigned char type;
 };
 
 // Requires a complete header at `at`.
-Record HeaderAt(std::string_view file, size_t at) {
-  Record record;
+WalRecordHeader HeaderAt(std::string_view file, size_t at) {
+  WalRecordHeader record;
   std::memcpy(&record.crc, file.data() + at, sizeof(record.crc));
   const auto* p = reinterpret_cast<const unsigned char*>(file.data()) + at;
   record.length = p[4] | (size_t{p[5]} << 8);
@@ -50,7 +50,7 @@ Record HeaderAt(std::string_view file, size_t at) {
   return record;
 }
 
-bool ChecksumHolds(std::string_view file, size_t at, const Record& record, size_t length) {
+bool ChecksumHolds(std::string_view file, size_t at, const WalRecordHeader& record, size_t length) {
   return Unmask(record.crc) ==
          // The checksum covers the type and the payload.
          ExtendCrc32c(0, file.substr(at + kHeader - 1, 1 + length));
@@ -62,7 +62,7 @@ size_t BlockEnd(size_t at) { return (at / kBlock + 1) * kBlock; }
 bool ValidAt(std::string_view file, size_t at) {
   const size_t end = std::min(BlockEnd(at), file.size());
   if (at + kHeader > end) return false;
-  const Record record = HeaderAt(file, at);
+  const WalRecordHeader record = HeaderAt(file, at);
   return record.type >= kFull && record.type <= kLast && record.length <= end - at - kHeader &&
          ChecksumHolds(file, at, record, record.length);
 }
@@ -93,7 +93,7 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
 // Returns the end offset of the invalid record at `at`. The header itself may be damaged, so the
 // length field is trusted only if the record type is valid, and only up to the next valid record.
 size_t EndOfInvalid(std::string_view file, size_t at) {
-  const Record record = HeaderAt(file, at);
+  const WalRecordHeader record = HeaderAt(file, at);
   size_t end = at + kHeader;
   if (record.type < kFull || record.type > kLast) return end;
   const size_t claimed = std::min({end + record.length, BlockEnd(at), file.size()});
@@ -137,7 +137,7 @@ LogScan ClassifyInvalid(std::string_view file, size_t at, size_t valid_end, std:
     scan.verdict = LogScan::Verdict::kTornTail;
     return scan;
   }
-  const Record record = HeaderAt(file, at);
+  const WalRecordHeader record = HeaderAt(file, at);
   const bool fits_block = record.length <= BlockEnd(at) - at - kHeader;
   const bool type_known = record.type >= kFull && record.type <= kLast;
   if (!type_known || !fits_block || record.length <= rest - kHeader) return scan;
@@ -168,7 +168,7 @@ LogScan ScanLog(std::string_view file, size_t prefix, FunctionRef<void(std::stri
     if (at + kHeader > file.size()) {
       return ClassifyInvalid(file, at, valid_end, "a record's header is cut short");
     }
-    const Record record = HeaderAt(file, at);
+    const WalRecordHeader record = HeaderAt(file, at);
     if (at + kHeader + record.length > std::min(block_end, file.size())) {
       return ClassifyInvalid(file, at, valid_end, "a record is cut short or its length is damaged");
     }

@@ -330,7 +330,7 @@ def test_only_a_stored_backup_counts_and_all_nodes_know_it(start_cluster, tmp_pa
     assert re.search(f"^last backup: .*Z, in {tmp_path}/stored$", ctl("status", node=cluster.leader()).stdout, re.M)
     (tmp_path / "stored").unlink()
     assert "stored, which is missing" in ctl("status", node=follower).stdout
-    # The second backup holds the record of the first, which does not describe its clone.
+    # The second backup holds the metadata item of the first, which does not describe its clone.
     succeeded(ctl("backup", tmp_path / "second", node=follower))
     with restored(tmp_path / "second") as clone:
         assert clone.status()["backup_unix_ms"] == 0

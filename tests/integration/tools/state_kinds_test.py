@@ -24,9 +24,9 @@ SAMPLES = {
     "event rules": ("EVENTS ADD {t}ended PREFIX {t}session: ON expired MAXLEN 9 VALUES", "EVENTS LIST",
                     "b'{t}session:', b'on', b'expired', b'maxlen', 9, b'values', 1", "EVENTS DEL {t}ended"),
 }
-# The records that hold a kind, and those that describe only the cluster that has written them.
-RECORDS_OF_KINDS = "user.*|index:|events:|configured-settings"
-OWN_RECORDS = "shard:.*|backups|bans|events-lost:|import|salvage|script-(overruns|runaways|time)|subscribers"
+# The metadata items that hold a kind, and those that describe only the cluster that has written them.
+ITEMS_OF_KINDS = "user.*|index:|events:|configured-settings"
+OWN_ITEMS = "shard:.*|backups|bans|events-lost:|import|salvage|script-(overruns|runaways|time)|subscribers"
 
 
 def fill(node):
@@ -60,12 +60,12 @@ def not_rolled_back(plan):
     return " ".join(re.findall("(.*) keep the newest version", plan))
 
 
-def test_every_record_is_classified():
-    """A new record either belongs to a kind, which may have to be added to the list, or stays with its cluster."""
+def test_every_metadata_item_is_classified():
+    """A new metadata item either belongs to a kind, which may have to be added to the list, or stays with its cluster."""
     names = {name for path in SOURCES.rglob("*.[ch]*") if path.suffix in (".cc", ".h")
-             for name in re.findall(r'string_view k\w*Records? =\s+"(.*?)"', path.read_text())}
+             for name in re.findall(r'string_view k\w*Items? =\s+"(.*?)"', path.read_text())}
     assert "index:" in names and set(KINDS) == set(SAMPLES)
-    assert not [name for name in names if not re.fullmatch(f"{RECORDS_OF_KINDS}|{OWN_RECORDS}", name)]
+    assert not [name for name in names if not re.fullmatch(f"{ITEMS_OF_KINDS}|{OWN_ITEMS}", name)]
 
 
 @pytest.mark.parametrize("tool", [["backup"], ["archive", "--once"]], ids=["backup", "archive"])

@@ -220,7 +220,7 @@ bool IsSuperseded(const State& state, const raft::Membership& group) {
 }
 
 void NoteBootstrap(State& state, const JoinToken& record) {
-  for (const Reservation& reservation : record.reservations) {
+  for (const MemberReservation& reservation : record.reservations) {
     const int m = MachineAt(reservation.address);
     const Machine& initial_member = state.machines[m];
     const Peers& peers = state.layout->peers[m];

@@ -46,7 +46,7 @@ class Hasher {
     Add(token != nullptr ? token->donor + 1 : 0);
     if (token == nullptr) return;
     Add(token->membership);
-    for (const Reservation& reservation : token->reservations) AddId(reservation.disk);
+    for (const MemberReservation& reservation : token->reservations) AddId(reservation.disk);
   }
   void Add(const Drive& d) {
     AddId(d.id);

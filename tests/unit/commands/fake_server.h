@@ -155,7 +155,7 @@ class FakeKeyspace final : public KeyspaceView {
 
 struct FakeServer {
   FakeServer(keyspace::Keyspace* data, Clock* clock) : keyspace(data, clock) {
-    acl_users.Follow(&data->records());
+    acl_users.Follow(&data->metadata());
     view.clock = clock;
     view.config = &config;
     view.users = &acl_users;

@@ -23,9 +23,9 @@ namespace {
 
 constexpr std::string_view kStepCommand = "_shard-step";
 constexpr std::string_view kPurgeCommand = "_shard-purge";
-// This record stores the shard's clock offset at the time of the first chunk. The import uses this
-// single offset to convert all Unix times.
-constexpr std::string_view kImportOffsetRecord = "shard:import-offset";
+// This metadata item stores the shard's clock offset at the time of the first chunk. The import
+// uses this single offset to convert all Unix times.
+constexpr std::string_view kImportOffsetItem = "shard:import-offset";
 constexpr std::string_view kFragmentsUpload = "shard:fragments";
 
 // Deletes up to kKeysMax keys of the slots in state.garbage, and removes the emptied slots from
@@ -60,10 +60,10 @@ class ChunkApplier {
  public:
   ChunkApplier(const Context& ctx, const shards::Migration& import)
       : ctx_(ctx), slots_(import.slots), access_(BeforeAllExpiry(0)) {
-    keyspace::Records& records = ctx.keyspace.records();
+    keyspace::Metadata& metadata = ctx.keyspace.metadata();
     const keyspace::AccessContext& now = ctx.db.access();
-    if (import.chunks == 1) records.Set(kImportOffsetRecord, kiwi::Encode(now.unix_offset_ms));
-    if (const keyspace::Records::Text text = records.Find(kImportOffsetRecord))
+    if (import.chunks == 1) metadata.Set(kImportOffsetItem, kiwi::Encode(now.unix_offset_ms));
+    if (const keyspace::Metadata::Text text = metadata.Find(kImportOffsetItem))
       access_.unix_offset_ms = kiwi::Decode<int64_t>(*text).value_or(0);
     access_.log_index = now.log_index;
     access_.feature_level = now.feature_level;

@@ -23,10 +23,10 @@ void BeginGeneration(Context& ctx) {
   if (start->id != shards::kFirstShard) return;
   // Raise the ACL users version above any version from before the recovery. If a lost shard comes
   // back later, it then adopts the recovered users.
-  keyspace::Records& records = ctx.keyspace.records();
+  keyspace::Metadata& metadata = ctx.keyspace.metadata();
   const uint64_t generation = start->directory.Find(start->id)->generation;
-  records.Set(kSharedVersionRecord,
-              std::to_string(shards::NextNumber(SharedVersion(records), generation)));
+  metadata.Set(kSharedVersionItem,
+               std::to_string(shards::NextNumber(SharedVersion(metadata), generation)));
 }
 
 constexpr CommandSpec kGenerationCommands[] = {
@@ -37,8 +37,8 @@ constexpr CommandSpec kGenerationCommands[] = {
 
 }  // namespace
 
-shards::ShardState LoadShardState(const keyspace::Records& records) {
-  const keyspace::Records::Text text = records.Find(kShardRecord);
+shards::ShardState LoadShardState(const keyspace::Metadata& metadata) {
+  const keyspace::Metadata::Text text = metadata.Find(kShardItem);
   if (text == nullptr) return {};
   return kiwi::Decode<shards::ShardState>(*text).value_or(shards::ShardState());
 }
@@ -47,9 +47,9 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& sta
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
-  // Store the record before updating the slot states. That update wakes waiting commands, and they
-  // must see the new directory.
-  keyspace.records().Set(kShardRecord, kiwi::Encode(state));
+  // Store the metadata item before updating the slot states. That update wakes waiting commands,
+  // and they must see the new directory.
+  keyspace.metadata().Set(kShardItem, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);
   const auto mark = [&table](const shards::SlotSet& slots, SlotState as) {
@@ -62,7 +62,7 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& sta
 }
 
 void ChangeShardState(Context& ctx, FunctionRef<Status(shards::ShardState&)> change) {
-  shards::ShardState state = LoadShardState(ctx.keyspace.records());
+  shards::ShardState state = LoadShardState(ctx.keyspace.metadata());
   const Status status = change(state);
   if (status.ok()) StoreShardState(ctx.keyspace, state, ctx.db.access().log_index);
   ReplyShardStatus(ctx.reply, status);

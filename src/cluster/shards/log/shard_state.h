@@ -1,4 +1,4 @@
-// Stores a shard's state (cluster/shards/core/state.h) in a keyspace record.
+// Stores a shard's state (cluster/shards/core/state.h) in a metadata item.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +12,7 @@
 #include "cluster/shards/core/state.h"
 #include "commands/core/command.h"
 #include "commands/shared_state.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::commands {
 
@@ -21,7 +21,7 @@ inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 
 // Returns the stored state, or an empty one in a cluster without shards. The caller must hold at
 // least one stripe lock.
-shards::ShardState LoadShardState(const keyspace::Records& records);
+shards::ShardState LoadShardState(const keyspace::Metadata& metadata);
 // Stores `state`, and the per-slot states derived from it, as of the entry at `log_index`. The
 // caller must hold every stripe's lock in exclusive mode.
 void StoreShardState(keyspace::Keyspace& keyspace, const shards::ShardState& state,

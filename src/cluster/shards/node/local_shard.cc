@@ -42,9 +42,9 @@ Status LocalShard::CheckServes() const {
 SharedCopy LocalShard::ReadShared() const {
   const keyspace::StripeLock lock(*keyspace, keyspace::StripeSet::OfSlot(0),
                                   keyspace::LockMode::kShared);
-  const uint64_t version = commands::SharedVersion(keyspace->records());
+  const uint64_t version = commands::SharedVersion(keyspace->metadata());
   if (version <= 1 && store->state()->id == kFirstShard &&
-      !acl::UsersAreSettled(keyspace->records())) {
+      !acl::UsersAreSettled(keyspace->metadata())) {
     return {};
   }
   return {version, commands::EncodeSharedState(*keyspace)};

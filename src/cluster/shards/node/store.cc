@@ -32,12 +32,12 @@ bool IsAwaited(const ShardState& before, const ShardState& after) {
 
 }  // namespace
 
-Store::Store(keyspace::Records* records, raft::Node* node)
-    : records_(*records),
+Store::Store(keyspace::Metadata* metadata, raft::Node* node)
+    : metadata_(*metadata),
       node_(*node),
-      users_version_(commands::SharedVersion(*records)),
-      state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
-  records->AddListener(this);
+      users_version_(commands::SharedVersion(*metadata)),
+      state_(std::make_shared<const ShardState>(commands::LoadShardState(*metadata))) {
+  metadata->AddListener(this);
 }
 
 std::shared_ptr<const ShardState> Store::state() const {
@@ -71,13 +71,13 @@ Status Store::Execute(const std::vector<std::string>& args) {
   return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
 }
 
-void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name == commands::kShardRecord || name == commands::kSharedVersionRecord) OnRecordsReplaced();
+void Store::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == commands::kShardItem || name == commands::kSharedVersionItem) OnMetadataReplaced();
 }
 
-void Store::OnRecordsReplaced() {
-  auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
-  const uint64_t users = commands::SharedVersion(records_);
+void Store::OnMetadataReplaced() {
+  auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(metadata_));
+  const uint64_t users = commands::SharedVersion(metadata_);
   if (users_version_.exchange(users) != users || IsAwaited(*state(), *loaded))
     node_.log_writer().SyncNow();
   {

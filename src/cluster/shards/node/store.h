@@ -14,7 +14,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "cluster/shards/core/state.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::raft {
 class Node;
@@ -22,8 +22,8 @@ class Node;
 
 namespace kiwi::shards {
 
-// The ACL user on whose behalf a change is logged. `digest` is the digest of that user's record as
-// the client's node saw it. `user` is empty for the server's own changes.
+// The ACL user on whose behalf a change is logged. `digest` is the digest of that user's metadata
+// item as the client's node saw it. `user` is empty for the server's own changes.
 struct Actor {
   std::string user;
   uint64_t digest = 0;
@@ -32,12 +32,12 @@ struct Actor {
 };
 
 // Thread-safe.
-class Store final : public keyspace::RecordListener {
+class Store final : public keyspace::MetadataListener {
  public:
   using Done = std::function<void(Status)>;
 
   // Create the store before the node starts. The pointers must outlive it.
-  Store(keyspace::Records* records, raft::Node* node);
+  Store(keyspace::Metadata* metadata, raft::Node* node);
 
   // Returns the state that this node has applied, which may lag the log. Never null.
   std::shared_ptr<const ShardState> state() const;
@@ -55,8 +55,8 @@ class Store final : public keyspace::RecordListener {
   // `growth` is the number of bytes that the command adds to the keyspace. If it is not 0, the
   // command gets a lower priority and yields to client writes.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
-  // Works like Propose, but `done` gets kBusy if the actor's ACL record has changed by the time the
-  // command is applied.
+  // Works like Propose, but `done` gets kBusy if the actor's metadata item has changed by the time
+  // the command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
   // Proposes a command on behalf of the client that this thread is serving, so that the ACL user's
   // permissions are checked when the command is applied. Waits for the result, which has the same
@@ -64,10 +64,10 @@ class Store final : public keyspace::RecordListener {
   Status Execute(const std::vector<std::string>& args);
 
  private:
-  void OnRecordChanged(std::string_view name, const std::string* text) override;
-  void OnRecordsReplaced() override;
+  void OnMetadataChanged(std::string_view name, const std::string* text) override;
+  void OnMetadataReplaced() override;
 
-  const keyspace::Records& records_;
+  const keyspace::Metadata& metadata_;
   raft::Node& node_;
   std::vector<std::function<void()>> subscribers_;
   std::atomic<uint64_t> users_version_;

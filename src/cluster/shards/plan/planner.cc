@@ -680,8 +680,8 @@ std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
   return best;
 }
 
-Action Reservation(const ShardSurvey& shard, const NodeSurvey& old, const Address& spare,
-                   std::string_view reason) {
+Action ReserveSpareAction(const ShardSurvey& shard, const NodeSurvey& old, const Address& spare,
+                          std::string_view reason) {
   return ActionOn(shard,
                   {.kind = ActionKind::kReserveSpare,
                    .node = old.info->id,
@@ -697,8 +697,8 @@ Planner::Next Planner::ReplaceDead() {
       if (Replacing(shard) || !CooledDown(shard, &ShardHistory::replacements)) continue;
       if (const std::optional<Candidate> spare = BestSpare(shard, node)) {
         const int64_t dead_ms = history_.Of(shard.info->id, node.info->id).dead_ms;
-        return Reservation(shard, node, spare->address,
-                           fmt::format("it has been dead for {} s", dead_ms / 1000));
+        return ReserveSpareAction(shard, node, spare->address,
+                                  fmt::format("it has been dead for {} s", dead_ms / 1000));
       }
       Blocked(NameOf(shard, node) + " is dead, and no spare with enough free space is ready");
     }
@@ -723,9 +723,10 @@ Planner::Next Planner::SpreadReplicas() {
       const Crowding now = CrowdingOf(node.report->vitals, shard, node);
       const std::optional<Candidate> spare = BestSpare(shard, node);
       if (!spare || spare->crowding >= now || spare->crowding.host > now.host) continue;
-      return Reservation(shard, node, spare->address,
-                         spare->crowding.zone < now.zone ? "it shares its zone with another voter"
-                                                         : "it shares its host with another voter");
+      return ReserveSpareAction(shard, node, spare->address,
+                                spare->crowding.zone < now.zone
+                                    ? "it shares its zone with another voter"
+                                    : "it shares its host with another voter");
     }
   }
   return std::nullopt;

@@ -108,7 +108,7 @@ void PutProducers(std::string* out, const StreamProducers& producers) {
   producers.ForEach([&](const StreamProducers::Producer& producer) {
     PutString(out, *producer.name);
     PutLength(out, producer.by_age.size());
-    producer.by_age.ForEach([&](const StreamProducers::Record& record) {
+    producer.by_age.ForEach([&](const StreamProducers::IdmpRecord& record) {
       PutString(out, *record.name);
       PutId(out, record.id);
     });

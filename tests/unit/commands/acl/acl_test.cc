@@ -106,16 +106,16 @@ TEST(AclRules, RepeatedRulesDoNotPileUp) {
             (std::vector<std::string>{"-get", "+config", "+@read", "+select|0"}));
 }
 
-TEST(AclRules, RecordsRoundTrip) {
+TEST(AclRules, EncodingRoundTrips) {
   const AclUserRules user =
       UserOf({"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()"});
   AclUserRules read;
-  const std::string record = EncodeUser(user);
-  ASSERT_TRUE(DecodeUser(record, &read).ok());
+  const std::string encoded = EncodeUser(user);
+  ASSERT_TRUE(DecodeUser(encoded, &read).ok());
   EXPECT_EQ(read, user);
-  for (size_t size = 0; size < record.size(); ++size) {
+  for (size_t size = 0; size < encoded.size(); ++size) {
     AclUserRules cut;
-    EXPECT_FALSE(DecodeUser(record.substr(0, size), &cut).ok()) << size;
+    EXPECT_FALSE(DecodeUser(encoded.substr(0, size), &cut).ok()) << size;
   }
   AclUserRules newer;
   EXPECT_EQ(DecodeUser("\x02", &newer).code(), StatusCode::kSerialization);
@@ -202,44 +202,44 @@ TEST(AclPermissions, DescriptionKeepsRuleOrder) {
 
 // --- users ---
 
-TEST(AclUsers, FollowTheRecords) {
+TEST(AclUsers, FollowTheMetadata) {
   keyspace::Keyspace keyspace(keyspace::KeyspaceOptions{.hash_seed = 7});
   AclUsers users;
   std::vector<std::string> deleted;
   users.SetOnChanged([&](const AclUser& user, const AclUser* now) {
     if (now == nullptr) deleted.push_back(user.name);
   });
-  users.Follow(&keyspace.records());
+  users.Follow(&keyspace.metadata());
   EXPECT_TRUE(users.Default()->open());
   EXPECT_TRUE(users.Default()->permissions.unrestricted());
 
   const uint64_t before = users.version();
-  keyspace.records().Set("user:bob", EncodeUser(UserOf({"on", ">secret"})));
+  keyspace.metadata().Set("user:bob", EncodeUser(UserOf({"on", ">secret"})));
   EXPECT_GT(users.version(), before);
   EXPECT_EQ(users.Authenticate("bob", "wrong"), nullptr);
   const AclUserRef bob = users.Authenticate("bob", "secret");
   ASSERT_NE(bob, nullptr);
-  keyspace.records().Set("user:bob", EncodeUser(UserOf({"off", ">secret"})));
+  keyspace.metadata().Set("user:bob", EncodeUser(UserOf({"off", ">secret"})));
   EXPECT_EQ(users.Authenticate("bob", "secret"), nullptr) << "off";
   EXPECT_TRUE(users.Exists(*bob)) << "changed, but the same user";
-  keyspace.records().Remove("user:bob");
-  keyspace.records().Set("user:bob", EncodeUser(UserOf({})));
+  keyspace.metadata().Remove("user:bob");
+  keyspace.metadata().Set("user:bob", EncodeUser(UserOf({})));
   EXPECT_FALSE(users.Exists(*bob)) << "another one of that name";
   EXPECT_EQ(deleted, std::vector<std::string>{"bob"});
 }
 
-TEST(AclUsers, HeldDefaultUserOverridesRecord) {
+TEST(AclUsers, HeldDefaultUserOverridesMetadata) {
   keyspace::Keyspace keyspace(keyspace::KeyspaceOptions{.hash_seed = 7});
   AclUsers users;
-  users.Follow(&keyspace.records());
+  users.Follow(&keyspace.metadata());
   users.HoldDefault(UserOf({"on", ">secret", "+@all"}));
   EXPECT_FALSE(users.Default()->open());
-  EXPECT_TRUE(users.RecordsAreOpen());
+  EXPECT_TRUE(users.StoredDefaultUserIsOpen());
   EXPECT_EQ(users.Authenticate("default", "x"), nullptr);
   EXPECT_NE(users.Authenticate("default", "secret"), nullptr);
-  keyspace.records().Set("user:default", EncodeUser(UserOf({"on", ">other"})));
+  keyspace.metadata().Set("user:default", EncodeUser(UserOf({"on", ">other"})));
   EXPECT_EQ(users.Authenticate("default", "secret"), nullptr) << "the cluster has another password";
-  keyspace.records().Set("user:default", EncodeUser(OpenUser()));
+  keyspace.metadata().Set("user:default", EncodeUser(OpenUser()));
   EXPECT_FALSE(users.Default()->open());
   users.ReleaseDefault();
   EXPECT_TRUE(users.Default()->open());
@@ -370,17 +370,17 @@ TEST_F(AclCommandTest, RulesAreSecrets) {
 
 std::string Users(keyspace::Keyspace& keyspace) {
   std::string names;
-  keyspace.records().ForEach(kUserRecords,
-                             [&](std::string_view name, const keyspace::Records::Text&) {
-                               names += std::string(name.substr(kUserRecords.size())) + " ";
-                             });
+  keyspace.metadata().ForEach(kUserItems,
+                              [&](std::string_view name, const keyspace::Metadata::Text&) {
+                                names += std::string(name.substr(kUserItems.size())) + " ";
+                              });
   return names;
 }
 
 TEST_F(AclCommandTest, ALoadDoesNotPreemptTheFirstDefaultUser) {
   const std::vector<std::string_view> load = {kReplaceUsersCommand};
   EXPECT_TRUE(server.keyspace.Write(0, load).starts_with("-TRYAGAIN"));
-  EXPECT_FALSE(UsersAreSettled(keyspace().records()));
+  EXPECT_FALSE(UsersAreSettled(keyspace().metadata()));
 }
 
 TEST_F(AclCommandTest, AHeldPasswordIsListed) {
@@ -397,7 +397,7 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
   const AclUserRules locked = UserOf({"on", ">secret", "+@all", "~*", "&*"});
   const AclUserTable file = {{"default", locked}, {"fromfile", locked}};
   apply(kFirstUsersCommand, file);
-  EXPECT_TRUE(FileUsersInForce(keyspace().records(), file));
+  EXPECT_TRUE(FileUsersInForce(keyspace().metadata(), file));
   Do("ACL SETUSER madelater on");
   EXPECT_EQ(Users(keyspace()), "default fromfile madelater ");
   apply(kFirstUsersCommand, {});

@@ -54,9 +54,9 @@ TEST(CommandTable, ReadsAndWritesNameKeysOrLockAllStripes) {
     if (command.spec->handler == nullptr || !command.Is(kWrite | kReadOnly)) continue;
     if (command.full_name == "lolwut") continue;  // Flagged as in Redis, but reads nothing.
     if (command.full_name.starts_with("_check")) continue;  // No stripe guards the checksum.
-    if (command.full_name == "_backup") continue;           // No command depends on its record.
+    if (command.full_name == "_backup") continue;           // No command depends on its item.
     if (command.full_name == "_skip-poison") continue;      // Its handler does nothing.
-    if (command.full_name == "_subscribers") continue;      // Only the applier reads its records.
+    if (command.full_name == "_subscribers") continue;      // Only the applier reads its items.
     EXPECT_TRUE(command.spec->keys.first > 0 || command.Is(kAllStripes) || command.spec->find_keys)
         << command.full_name;
     EXPECT_FALSE(command.Is(kWrite) && command.Is(kReadOnly)) << command.full_name;

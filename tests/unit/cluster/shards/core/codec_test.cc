@@ -11,7 +11,7 @@
 #include "cluster/shards/core/slots.h"
 #include "cluster/shards/core/state.h"
 #include "commands/shared_state.h"
-#include "keyspace/records.h"
+#include "keyspace/metadata.h"
 
 namespace kiwi::shards {
 namespace {
@@ -76,15 +76,15 @@ TEST(Codec, RefusesInvalidSlots) {
   EXPECT_FALSE(Decode<SlotMap>(Encode(Encode(std::vector<SlotMap::Run>{{{0, 9}, 1, 1}}))));
 }
 
-// The commands may not include this folder, so they decode the shard's id from the record
+// The commands may not include this folder, so they decode the shard's id from the metadata item
 // themselves. Only the first shard starts with a shared version of 1.
-TEST(ShardRecord, CommandsRecognizeTheFirstShard) {
+TEST(ShardItem, CommandsRecognizeTheFirstShard) {
   for (const ShardId id : {kNoShard, kFirstShard, kFirstShard + 1}) {
     ShardState state;
     state.id = id;
-    keyspace::Records records;
-    records.Set(commands::kShardRecord, Encode(state));
-    EXPECT_EQ(commands::SharedVersion(records), id == kFirstShard ? 1u : 0u) << id;
+    keyspace::Metadata metadata;
+    metadata.Set(commands::kShardItem, Encode(state));
+    EXPECT_EQ(commands::SharedVersion(metadata), id == kFirstShard ? 1u : 0u) << id;
   }
 }
 

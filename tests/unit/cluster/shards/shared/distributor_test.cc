@@ -22,7 +22,7 @@ struct SharingNode : testing::ShardNode {
   uint64_t DigestOf(std::string_view user) {
     const keyspace::StripeLock lock(engine->keyspace(), keyspace::StripeSet::Of(0),
                                     keyspace::LockMode::kShared);
-    return acl::UserDigest(engine->keyspace().records(), user);
+    return acl::UserDigest(engine->keyspace().metadata(), user);
   }
 
   Distributor distributor{local};
