@@ -9,7 +9,7 @@ namespace kiwi::memory {
 namespace {
 
 constexpr uint64_t kMarginBytesMax = 512 << 20;
-// Larger shares leave an eighth of the capacity, so that an export does not cost a pop its reply.
+// A share above this size is large; see CapacityForLarge.
 constexpr uint64_t kModerateBytes = 2 << 20;
 constexpr uint64_t kSmallPoolDivisor = 64;
 constexpr int64_t kSampleValidNs = 100 * kNsPerMs;
@@ -18,9 +18,15 @@ constexpr uint64_t kTurnoverBytesPerSampleMin = 1 << 20;
 // Keeps the sums from overflowing, whatever a caller has estimated.
 constexpr uint64_t kShareBytesMax = uint64_t{1} << 48;
 
+// Adds a sixteenth and 1 KB, so that a reservation that grows in small steps rarely needs the
+// account.
 uint64_t ShareFor(uint64_t bytes) {
   return bytes == 0 ? 0 : std::min(bytes, kShareBytesMax) / 16 * 17 + 1024;
 }
+
+// Large shares must leave an eighth of the capacity free. Otherwise one large reply could take the
+// memory that a pop needs for its reply, after the element is already removed.
+uint64_t CapacityForLarge(uint64_t capacity) { return capacity / 8 * 7; }
 
 uint64_t IfSmall(uint64_t share) { return share <= ShareFor(Account::kSmallBytes) ? share : 0; }
 
@@ -69,7 +75,7 @@ void Account::Change(Use use, uint64_t from, uint64_t to) {
 
 bool Account::TryChange(Use use, uint64_t from, uint64_t to) {
   const auto take = [&] {
-    const uint64_t capacity = to > kModerateBytes ? Capacity() / 8 * 7 : Capacity();
+    const uint64_t capacity = to > kModerateBytes ? CapacityForLarge(Capacity()) : Capacity();
     const bool pooled = IfSmall(to) != 0 && small_total_ + to - from <=
                                                 std::min<uint64_t>(small_pool_, capacity_max_ / 4);
     for (uint64_t total = total_; pooled || total + to - from <= capacity;) {
@@ -82,7 +88,7 @@ bool Account::TryChange(Use use, uint64_t from, uint64_t to) {
     if (!take()) {
       ++refusals_[static_cast<size_t>(use)];
       // A request that could not fit by itself is no reason for the others to give way.
-      if (to <= Capacity() / 8 * 7 + total_ - from)
+      if (to <= CapacityForLarge(Capacity()) + total_ - from)
         contended_until_ns_ = clock_.MonotonicNs() + kContendedNs;
       return false;
     }

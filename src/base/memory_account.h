@@ -1,11 +1,14 @@
-// The node's one account for memory outside the keyspace (docs/decisions/116-memory-account.md).
-// Whatever grows at a client's wish holds a Reservation, and enlarges it before it allocates.
+// Limits the memory that a node uses outside the keyspace, such as for requests, replies and search
+// queries (docs/decisions/116-memory-account.md). Every allocation whose size a client controls is
+// covered by a Reservation, which its owner enlarges before it allocates. If that fails, the owner
+// waits or refuses the request.
 //
-// All reservations together may be as large as the memory that is still free in the container or
-// machine. The account cannot tell which of them have been allocated yet, so it assumes none.
-// Memory that is reserved step by step therefore stops at half of what was free, which leaves room
-// for containers that double, and for estimates that are too low. Small reservations also have a
-// pool of their own, so that ordinary requests pass while large ones have exhausted the account.
+// The sum of all reservations may not exceed the free memory of the container or machine. The
+// account does not know which reserved bytes are allocated already, so those count twice: they are
+// reserved, and they are no longer free. A buffer that reserves and allocates in small steps can
+// therefore reach only half of the memory that was free at first. The other half is a margin for
+// vectors that double their capacity, and for estimates that are too low. Small reservations can
+// also use a separate pool, so that ordinary requests succeed when large ones have taken the rest.
 //
 // Nodes differ in their free memory, so a refusal must never decide the result of a logged command.
 #pragma once

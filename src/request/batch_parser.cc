@@ -21,15 +21,21 @@ namespace {
 // The parser's span, the batch's view, and the copy of one while its vector grows.
 constexpr size_t kBytesPerArgument = 48;
 
-// Returns true if input of `bytes` would crowd the account now, but not after the others have
-// ended.
+// Returns true if a request that needs `bytes` for its input should wait until other requests have
+// released their memory.
 bool AwaitsOtherRequests(uint64_t bytes) {
   memory::Account& account = memory::Account::OfProcess();
   const uint64_t capacity = account.Capacity();
   const uint64_t others = account.reserved(memory::Use::kInput) +
                           account.reserved(memory::Use::kWrites) +
                           account.reserved(memory::Use::kReplies);
-  return others > capacity / 4 && others + bytes > capacity / 2 && bytes < capacity + others;
+  // If the others hold at most a quarter of the capacity, waiting for them would gain little.
+  const bool others_hold_much = others > capacity / 4;
+  // Half of the capacity should stay free for the writes and replies of the requests already read.
+  const bool leaves_too_little = others + bytes > capacity / 2;
+  // The capacity grows by at most `others`, so a larger request would wait in vain.
+  const bool may_fit_later = bytes < capacity + others;
+  return others_hold_much && leaves_too_little && may_fit_later;
 }
 
 // Detects HTTP requests. A web page can make a browser send them to this port, with commands in the

@@ -1,5 +1,6 @@
-// Lets commands wait without a thread: BLPOP, XREAD BLOCK and similar commands for a key, and WAIT
-// and WAITAOF for other nodes. Once its batch is resumed, the command runs like any other.
+// Suspends blocking commands without occupying a thread. BLPOP, XREAD BLOCK and similar commands
+// wait for a key to change, and WAIT and WAITAOF wait for other nodes. When the wait ends, the
+// client's batch is resumed, and the command runs like any other.
 #pragma once
 
 #include <atomic>
@@ -39,13 +40,15 @@ namespace kiwi::request {
 //
 // The batch runner adds a client while it holds the stripes of the client's keys, so that no change
 // is missed. After each record, the applier takes the clients that can now be served, in order of
-// arrival, and proposes their commands as ordinary writes. If such a command finds nothing after
-// all, its client returns to its old position in the queue.
+// arrival, and proposes their commands as ordinary writes. If another write takes the element
+// first, the command finds nothing, and its client returns to its old position in the queue.
 //
-// The nodes race for an element, and the leader would always win. So whoever loses a race goes
-// next: every node applies the pop that found nothing, notes a turn for its client, and leaves the
-// next element to that client. Turns are hints, and never affect what a record does. If their
-// elements lie untaken, as when the client's node has died, they are dropped.
+// If clients of several nodes wait for one key, each node proposes a pop for a new element. The
+// leader's proposal reaches the log first, so the clients of followers could starve. To prevent
+// this, each node that applies a pop which finds nothing stores a turn for that pop's client, and
+// proposes no other client's pop for the next element. Turns affect only which pops are proposed,
+// never the result of a record. They expire if the elements are not popped in time, for example
+// because the client's node has crashed.
 
 // A call of a blocking command. The caller holds the stripes of its keys.
 struct BlockingCall {

@@ -1,12 +1,17 @@
-// Limits the damage of a faulty command, transaction or script that arrives many times.
+// Bounds the time to apply a log entry that holds many calls of a faulty command, transaction or
+// script.
 //
-// A runaway is a call that uses up its budget, which takes seconds. One log entry may hold
-// thousands of them, and a node can neither checkpoint nor stop within an entry. So after a few
-// runaways, the rest of their entry gets a reduced budget (Budget::ForEntry). Cheap writes still
-// fit, and the others get BUSY, as they would in Redis. A script cannot be stopped without leaving
-// partial writes, so it does not start at all, and a transaction is judged before it starts. Writes
-// that may add much memory get an entry each, so the client's node also refuses the rest of a batch
-// after a few entries with runaways. Only the applier may call these functions.
+// A runaway is a call that exhausts its work budget, which takes seconds. One entry may hold
+// thousands of runaways, and a node can neither checkpoint nor shut down in the middle of an entry.
+// So after kRunawaysMax of them, the rest of the entry gets a reduced budget (Budget::ForEntry):
+//
+// - A cheap write fits into that budget and succeeds. An expensive write fails with BUSY.
+// - A script fails with BUSY before it starts, because stopping it would leave partial writes.
+// - A transaction is checked against the budget before its first command runs.
+//
+// A write that may add much memory gets an entry of its own, so a count per entry does not limit a
+// series of such writes. The client's node therefore also refuses the rest of a batch after a few
+// entries with runaways. Only the applier may call these functions.
 #pragma once
 
 #include <cstdint>

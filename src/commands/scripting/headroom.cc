@@ -49,10 +49,12 @@ uint64_t Headroom::ReservationFor(uint64_t bytes) {
   return bytes == 0 ? 0 : std::min(bytes, memory::Account::OfProcess().Capacity() / 4);
 }
 
-// The growth fits into the free memory, and the heap into the margin that the account leaves.
+// A call may use three quarters of the free memory. Its growth then fits into that memory, and its
+// heap into the margin that the account leaves.
 uint64_t Headroom::Allowance() const { return free / 4 * 3; }
 
-// Other scripts may take the quarter that the allowance leaves.
+// Other scripts may take the remaining quarter of the free memory, which is a third of the
+// allowance.
 bool Headroom::IsUsedUp(const keyspace::Metadata& metadata) const {
   return ReadOverruns(metadata) > overruns + Allowance() / 3;
 }

@@ -1,10 +1,16 @@
-// Keeps logged scripts within the free memory of a small container (decision 116).
+// Keeps logged scripts from exhausting the memory of a small container (decision 116).
 //
-// A script's arguments do not show how much it will store. Admission reserves as much as its recent
-// calls took, and logs how much memory was free besides. The applier validates that figure, as in
-// optimistic concurrency control: a replicated counter sums up what scripts have stored beyond
-// their reservations, and a script or transaction does not start if the counter has risen too far
-// since its admission. The applier reads only the log and the counter, so all nodes decide alike.
+// A script's arguments do not show how much it will store, and the applier may not measure the free
+// memory, because all nodes must reach the same result. So the node that admits a script reserves
+// as much memory as the script's recent calls have needed. It logs that amount with the call, along
+// with its free memory, which is the call's headroom. The headroom limits the call's Lua heap and
+// the bytes that it may store.
+//
+// Other scripts may use up that free memory before the call is applied. To detect this, a
+// replicated counter sums up the bytes that scripts have stored beyond their reservations, and each
+// call logs the counter's value at its admission. If the counter has since risen by more than a
+// quarter of the headroom, the script or transaction is refused with BUSY before it starts. This
+// check reads only the log and the counter, so it has the same result on all nodes.
 #pragma once
 
 #include <cstdint>

@@ -1,11 +1,15 @@
-// A follower's read lease, which lets it serve linearizable reads without a message.
+// A follower's read lease, which lets it serve linearizable reads without contacting the leader.
 //
-// While the lease lasts, the follower's log has every committed entry (core/read_lease.cc). But an
-// entry may be committed, and visible on other nodes, before it is applied here. So each entry
-// marks the hash slots of its keys, or their whole stripes, before the leader hears of its arrival.
-// A read is local only if no unapplied entry has marked its keys.
+// While the lease is valid, the follower's log contains every committed entry (core/read_lease.cc).
+// But an entry may be committed, and visible on other nodes, before this node has applied it. A
+// read of that entry's keys would then return stale data.
 //
-// A leader marks its entries before it sends or stores them, so the marks work under its lease too.
+// To prevent this, the class stores a mark for each hash slot and each stripe: the index of the
+// last entry that may change its keys. The follower updates the marks before it acknowledges an
+// entry. A read may use the lease only if no mark of its keys is above the applied index.
+//
+// A leader updates the marks before it sends or stores an entry, so the same check is valid for
+// reads under the leader's lease.
 //
 // Times are nanoseconds of this node's monotonic clock.
 #pragma once

@@ -352,13 +352,19 @@ inline bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes,
          !(MayExpand(command) && pressure.high());
 }
 
-// Returns true if a write of `bytes` should wait for those in flight. Together they leave most of
-// the account to requests that cannot wait.
+// Returns true if a write of `bytes` should wait until the writes in flight have released their
+// memory.
 bool AwaitsOtherWrites(uint64_t bytes) {
   memory::Account& account = memory::Account::OfProcess();
   const uint64_t others = account.reserved(memory::Use::kWrites);
-  return others != 0 && bytes <= account.Capacity() + others &&
-         2 * (others + bytes) > account.Available();
+  if (others == 0) return false;
+  // The capacity grows by at most `others`, so a larger write would wait in vain.
+  const bool may_fit_later = bytes <= account.Capacity() + others;
+  if (!may_fit_later) return false;
+  // All writes together may take half as much as is still unreserved. That leaves most of the
+  // account to requests that cannot wait, such as reads.
+  constexpr uint64_t kUnreservedBytesPerWriteByte = 2;
+  return kUnreservedBytesPerWriteByte * (others + bytes) > account.Available();
 }
 
 // Calls `visit` for the request, or for each queued write if it is EXEC, until that returns false.

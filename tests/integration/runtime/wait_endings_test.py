@@ -1,4 +1,4 @@
-"""Each way in which a client waits (Batch::Park, and BLPOP), against each way in which a wait can end."""
+"""Each way in which a client waits (a parked batch, and BLPOP), against each way in which a wait can end."""
 import re
 
 import pytest
