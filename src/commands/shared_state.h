@@ -102,7 +102,7 @@ std::string EncodeSettings(const keyspace::KeyspaceOptions& options);
 std::optional<keyspace::KeyspaceOptions> DecodeSettings(std::string_view encoded);
 
 // These write and read the metadata item with the values on which the configuration files last
-// agreed (cluster/membership/cluster_config.h).
+// agreed (cluster/settings/cluster_config.h).
 void RecordConfiguredSettings(keyspace::Metadata& metadata,
                               const keyspace::KeyspaceOptions& options);
 std::optional<keyspace::KeyspaceOptions> RecordedSettings(const keyspace::Metadata& metadata);

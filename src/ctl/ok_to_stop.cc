@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/runtime/runtime.h"
-#include "cluster/membership/planned_stop.h"
+#include "cluster/health/planned_stop.h"
 #include "ctl/findings.h"
 #include "ctl/member.h"
 #include "ctl/output.h"

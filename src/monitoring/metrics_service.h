@@ -12,7 +12,7 @@
 #include "base/runtime/service.h"
 #include "base/scheduler/worker_pool.h"
 #include "clients/connection/client_registry.h"
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "commands/acl/audit_log.h"
 #include "commands/acl/users.h"

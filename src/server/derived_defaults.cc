@@ -75,7 +75,7 @@ std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions&
 }
 
 // Writes stop at 90 % of the container, so one unit must fit into the rest. The setting is
-// replicated, and the smallest voter decides (cluster/membership/cluster_config.h).
+// replicated, and the smallest voter decides (cluster/settings/cluster_config.h).
 void AddGrowthLimit(uint64_t tier_bytes, std::vector<config::DerivedDefault>* defaults) {
   constexpr uint64_t kContainerBytesMax = uint64_t{4} << 30;
   const std::optional<uint64_t> limit = memory::CgroupLimitBytes();

@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/log.h"
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 #include "commands/core/command.h"
 #include "request/admission.h"
 

@@ -1,4 +1,4 @@
-// Internal helpers shared by the source files in this folder.
+// Internal helpers shared by the source files of the namespace `membership`.
 #pragma once
 
 #include <cstdint>

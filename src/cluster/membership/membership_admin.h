@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/address.h"
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 

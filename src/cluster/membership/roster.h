@@ -6,7 +6,7 @@
 #include <optional>
 #include <string>
 
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "commands/core/cluster_state.h"
 

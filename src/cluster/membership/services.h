@@ -5,13 +5,13 @@
 #include <string>
 #include <utility>
 
+#include "cluster/divergence/divergence_watch.h"
+#include "cluster/health/health_check.h"
+#include "cluster/health/planned_stop.h"
 #include "cluster/membership/cluster.h"
 #include "cluster/membership/cluster_watch.h"
-#include "cluster/membership/divergence_watch.h"
-#include "cluster/membership/health_check.h"
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/membership_admin.h"
-#include "cluster/membership/planned_stop.h"
 #include "cluster/membership/roster.h"
 
 namespace kiwi::request {

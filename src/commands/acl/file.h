@@ -53,7 +53,7 @@ Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
 // Compares the ACL users in this node's configuration with the cluster's replicated users, and
 // reports each difference. The replicated users take precedence
-// (cluster/membership/cluster_config.h). Thread-safe.
+// (cluster/settings/cluster_config.h). Thread-safe.
 //
 // There is one exception: if the configuration sets a password and the cluster has none, this node
 // still requires the password, as a restarted Redis would. It does so until the cluster gets a

@@ -20,7 +20,7 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/runtime/runtime.h"
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 #include "cluster/membership/local_node.h"
 #include "raft/core/types.h"
 

@@ -1,4 +1,4 @@
-#include "cluster/membership/checksums.h"
+#include "cluster/divergence/checksums.h"
 
 #include <algorithm>
 #include <optional>

@@ -1,4 +1,4 @@
-#include "cluster/membership/settings_exchange.h"
+#include "cluster/settings/settings_exchange.h"
 
 #include <utility>
 

@@ -32,7 +32,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "cluster/membership/settings_exchange.h"
+#include "cluster/settings/settings_exchange.h"
 #include "commands/acl/file.h"
 #include "commands/core/command.h"
 #include "config/config.h"

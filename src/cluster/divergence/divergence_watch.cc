@@ -1,4 +1,4 @@
-#include "cluster/membership/divergence_watch.h"
+#include "cluster/divergence/divergence_watch.h"
 
 #include <memory>
 #include <utility>

@@ -1,7 +1,7 @@
 #include <gtest/gtest.h>
 
 #include "base/fields.h"
-#include "cluster/membership/checksums.h"
+#include "cluster/divergence/checksums.h"
 
 namespace kiwi::membership {
 namespace {

@@ -13,7 +13,7 @@
 #include "base/mutex.h"
 #include "base/scheduler/unique_task.h"
 #include "clients/connection/client_registry.h"
-#include "cluster/membership/checksums.h"
+#include "cluster/divergence/checksums.h"
 #include "cluster/membership/local_node.h"
 #include "datadir/state_store.h"
 

@@ -1,4 +1,4 @@
-#include "cluster/membership/planned_stop.h"
+#include "cluster/health/planned_stop.h"
 
 #include <spdlog/fmt/fmt.h>
 

@@ -1,4 +1,4 @@
-#include "cluster/membership/leader_watch.h"
+#include "cluster/health/leader_watch.h"
 
 #include <algorithm>
 #include <bit>

@@ -1,4 +1,4 @@
-#include "cluster/membership/cluster_config.h"
+#include "cluster/settings/cluster_config.h"
 
 #include <spdlog/fmt/fmt.h>
 

@@ -1,4 +1,4 @@
-#include "cluster/membership/health_check.h"
+#include "cluster/health/health_check.h"
 
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
