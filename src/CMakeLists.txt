@@ -104,18 +104,8 @@ kiwi_library(commands LIBRARIES kiwi_keyspace kiwi_net deps::lua)
 if(KIWI_SANITIZE STREQUAL "fuzzer")
   target_compile_definitions(kiwi_commands PRIVATE KIWI_HEAP_REDZONES)
 endif()
-# overrides.cc and table.cc in commands/scripting/lua replace these functions, which the Lua library calls.
-foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lua_resume lua_rawgeti lua_getstack
-               _Z10luaD_throwP9lua_Statei _Z14luaF_findupvalP9lua_StateP10lua_TValue _Z9luaX_nextP8LexState
-               _Z11luaU_undumpP9lua_StateP3ZioP7MbufferPKc _Z11luaY_parserP9lua_StateP3ZioP7MbufferPKc
-               _Z17luaF_getlocalnamePK5Protoii _Z9luaC_stepP9lua_State _Z10luaT_gettmP5Table3TMSP7TString
-               _Z12luaS_newlstrP9lua_StatePKcm _Z10luaO_str2dPKcPd
-               _Z12luaD_precallP9lua_StateP10lua_TValuei _Z12luaD_poscallP9lua_StateP10lua_TValue
-               _Z8luaH_newP9lua_Stateii _Z9luaH_freeP9lua_StateP5Table _Z16luaH_resizearrayP9lua_StateP5Tablei
-               _Z8luaH_getP5TablePK10lua_TValue _Z11luaH_getnumP5Tablei _Z11luaH_getstrP5TableP7TString
-               _Z8luaH_setP9lua_StateP5TablePK10lua_TValue _Z11luaH_setnumP9lua_StateP5Tablei
-               _Z11luaH_setstrP9lua_StateP5TableP7TString _Z9luaH_nextP9lua_StateP5TableP10lua_TValue
-               _Z9luaH_getnP5Table)
+include(commands/scripting/lua/wrapped_symbols.cmake)
+foreach(symbol IN LISTS wrapped_lua_symbols)
   target_link_options(kiwi_commands INTERFACE LINKER:--wrap=${symbol})
 endforeach()
 kiwi_library(raft LIBRARIES kiwi_net deps::lz4)

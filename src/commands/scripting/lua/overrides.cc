@@ -1,5 +1,5 @@
 // Replaces functions inside the Lua library for which Lua offers no hook. The linker redirects the
-// calls (--wrap in src/CMakeLists.txt). See docs/decisions/051-no-layout-in-results.md.
+// calls (see wrapped_symbols.cmake). docs/decisions/051-no-layout-in-results.md has the reasons.
 //
 // Some replacements make results equal on all nodes: the operator ^, number conversions, string
 // comparison and weak tables. One refuses bytecode, and one hashes long strings in full. The rest
