@@ -91,7 +91,8 @@ config::Rows DataDirRows(DataDirOptions& o) {
       Text("raft.log-dir", &o.log_dir, "", 0,
            "Directory of the Raft log, for example on another disk; empty: the subdirectory log of "
            "dir. The server refuses to start if it has data but finds no log there."),
-      Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded, 0,
+      Bytes("raft.log-cache-bytes", &o.log_cache_bytes, kFromField, 64 * kKiB, kUnbounded,
+            kTestOnly,
             "Memory for the newest entries of the log. With storage.backend memory, a member that "
             "was absent needs a snapshot if it has missed more than this."),
       Bytes("raft.log-write-buffer-bytes", &o.log_buffer_bytes, "64mb", kMiB, kUnbounded, kTestOnly,
@@ -117,7 +118,7 @@ config::Rows KeySourceRows(storage::KeySource& o) {
            "Shell command that prints the master keys, as an alternative to encryption-key-file, "
            "for example from a key management "
            "service. CONFIG GET never shows it."),
-      Int("storage.encryption-key-timeout-ms", &o.timeout_ms, kFromField, 1, 600000, 0,
+      Int("storage.encryption-key-timeout-ms", &o.timeout_ms, kFromField, 1, 600000, kTestOnly,
           "Milliseconds after which the key command is killed and counts as failed."),
   };
 }

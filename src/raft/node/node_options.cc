@@ -46,8 +46,8 @@ config::Rows NodeRows(NodeOptions& o) {
           "Write a checkpoint only when the log has grown by this percentage of the data's memory, "
           "or its replay would take this percentage of the checkpoint's duration. "
           "Higher values write less to the disk, but a restart after a crash takes longer."),
-      Int("raft.checkpoint-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, 0,
-          "Write a checkpoint after this many entries, whatever their size; 0: never. For tests."),
+      Int("raft.checkpoint-entries", &o.checkpoints.entries, kFromField, 0, kUnbounded, kTestOnly,
+          "Write a checkpoint after this many entries, whatever their size; 0: never."),
       Bytes("raft.log-max-bytes", &o.checkpoints.log_max_bytes, kFromField, kMiB, kUnbounded,
             kMutable,
             "Maximum size of the log, at least two entries and four times the growth that triggers "
