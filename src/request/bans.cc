@@ -10,7 +10,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/script_call.h"
 #include "request/once.h"
-#include "request/upload.h"
+#include "request/upload_commands.h"
 
 namespace kiwi::commands {
 namespace {
