@@ -66,8 +66,8 @@ def test_a_follower_has_leases_unless_it_or_the_leader_declines(start_cluster):
         holder.await_lease()
 
 
-def test_a_durable_cluster_has_leases_with_the_value_auto_of_older_files(start_cluster):
-    cluster = start_cluster(DURABLE | {LEASES: "auto"}, metrics=True)
+def test_a_durable_cluster_has_leases(start_cluster):
+    cluster = start_cluster(DURABLE, metrics=True)
     leader, follower = cluster.leader(), cluster.followers()[0]
     with Holder(follower) as holder:
         holder.await_lease()

@@ -104,11 +104,10 @@ TEST_F(Variables, MisspelledOneCausesWarning) {
 
 TEST_F(Variables, UnknownOneCausesWarning) {
   Export("KIWI_NOTHING_OF_THE_KIND", "hush");
-  Export("KIWI_RAFT_CHECKPOINT_ENTRYS", "1");
-  EXPECT_THAT(
-      ReadEnvironment().warnings,
-      ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),
-                               ::testing::EndsWith("nearest=KIWI_RAFT_CHECKPOINT_ENTRIES")}));
+  Export("KIWI_RAFT_CHECKPOINT_BYTS", "1");
+  EXPECT_THAT(ReadEnvironment().warnings,
+              ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),
+                                       ::testing::EndsWith("nearest=KIWI_RAFT_CHECKPOINT_BYTES")}));
 }
 
 TEST_F(Variables, WarningDoesNotSuggestTheFileOfASecret) {
