@@ -488,6 +488,12 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
   if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
   Release(batch);
   if (growth.depends_on_keys) {
+    // A lagging node may still have a value that is deleted, and conclude that a large write adds
+    // nothing.
+    const Freshness& freshness = batch.pass.freshness;
+    if (growth.bytes_max > kSmallWriteBytes && !freshness.proven() && !freshness.refused() &&
+        !node_->ReadAllowed())
+      return {.wait = Step::kAwaitRead};
     const Args args = batch.ArgsOf(request);
     if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args)))
       return {.wait = Step::kMoveToWorker};
