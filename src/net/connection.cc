@@ -96,28 +96,41 @@ void Connection::OnEvent(void* owner, int status, int events) {
   if ((events & UV_READABLE) != 0 && self->state_ == State::kOpen) self->OnReadable();
 }
 
+// A connection that is paused or waits for a turn stays in the poll set at first, because usually
+// it is read again before the next poll. Only a second report of its input ends the polling.
 void Connection::OnReadable() {
-  if (reading() && MustQueue()) {
-    queued_ = true;
-    loop_->queued.push_back(this);
-  }
-  // PauseReading leaves the socket in the poll set, because usually no input arrives during a
-  // pause. Now that some has, stop polling for input.
   if (!reading()) return UpdateWatch(/*stop_reading=*/true);
-  ReadTurn();
+  if (!AwaitTurn() && !AwaitRoom()) ReadInput();
 }
 
-bool Connection::MustQueue() const {
+bool Connection::AwaitTurn() {
+  if (priority_ < loop_->sliced_from || pinned_) return false;
+  loop_->turns[static_cast<size_t>(priority_)].push_back(this);
+  return awaits_turn_ = true;
+}
+
+bool Connection::AwaitRoom() {
   if (pinned_ || (!loop_->input_full() && loop_->queued.empty())) return false;
   int arrived = 0;
-  return ::ioctl(fd_, FIONREAD, &arrived) == 0 && arrived > kSmallInputBytes;
+  if (::ioctl(fd_, FIONREAD, &arrived) != 0 || arrived <= kSmallInputBytes) return false;
+  loop_->queued.push_back(this);
+  queued_ = true;
+  UpdateWatch(/*stop_reading=*/true);
+  return true;
+}
+
+void Connection::TakeTurn() {
+  awaits_turn_ = false;
+  if (!open() || !reading() || AwaitRoom()) return;
+  UpdateWatch(/*stop_reading=*/false);
+  ReadInput();
 }
 
 void Connection::EndQueueing() {
   queued_ = false;
-  if (!open() || !reading()) return;
+  if (!open() || !reading() || AwaitTurn()) return;
   UpdateWatch(/*stop_reading=*/false);
-  ReadTurn();
+  ReadInput();
 }
 
 void Connection::HoldInput(size_t bytes) {
@@ -125,7 +138,7 @@ void Connection::HoldInput(size_t bytes) {
   loop_->held_input += bytes - std::exchange(held_input_, bytes);
 }
 
-void Connection::ReadTurn() {
+void Connection::ReadInput() {
   const size_t chunk = loop_->options.read_chunk_bytes;
   for (size_t total = 0;;) {
     const size_t bytes = Read();
@@ -405,6 +418,9 @@ void Connection::LeaveLoop() {
 void Connection::LeaveList() {
   if (close_after_flush_) --loop_->lingering;
   if (std::exchange(queued_, false)) std::erase(loop_->queued, this);
+  if (std::exchange(awaits_turn_, false)) {
+    for (std::deque<Connection*>& waiting : loop_->turns) std::erase(waiting, this);
+  }
   HoldInput(0);
   StopSuspendTimer();
   poller_->Close();

@@ -19,6 +19,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/scheduler/priority.h"
 #include "base/status.h"
 #include "net/buffers.h"
 #include "net/loop.h"
@@ -91,14 +92,17 @@ class Connection final : private LoopTask {
   void PauseReading() { paused_ = true; }
   void ResumeReading();
   bool reading() const {
-    return !paused_ && !queued_ && !input_ended_ && !close_after_flush_ && !suspended();
+    return !paused_ && !queued() && !input_ended_ && !close_after_flush_ && !suspended();
   }
   // Says how many bytes of this connection's input the handler is working on. While a loop's
   // handlers hold LoopOptions::held_input_bytes_max, connections with more than a small request to
   // read are queued, and their bytes stay in the sockets. So do not hold input during a wait of
   // unbounded length. A move resets the number to 0.
   void HoldInput(size_t bytes);
-  bool queued() const { return queued_; }
+  // Returns true while input waits in the socket, for the limit of HoldInput or for a turn.
+  bool queued() const { return queued_ || awaits_turn_; }
+  // Sets the priority in whose turns the connection is read (Loop::SliceFrom). Initially Normal.
+  void SetPriority(scheduler::Priority priority) { priority_ = priority; }
   // Stops reading and sending for `ms` milliseconds; 0 does nothing. Afterwards, OnDrained is
   // called once all output has been sent.
   void Suspend(int64_t ms);
@@ -149,11 +153,14 @@ class Connection final : private LoopTask {
   void LeaveLoop();
   void CloseIfLingering(int64_t now_ns);
   void EndQueueing();
+  void TakeTurn();
 
   static void OnEvent(void* owner, int status, int events);
   void OnReadable();
-  bool MustQueue() const;
-  void ReadTurn();
+  // Each returns true if it has put the connection into its list.
+  bool AwaitTurn();
+  bool AwaitRoom();
+  void ReadInput();
   size_t Read();
   void PrepareRead();
   // Reads once into input_, and returns what recv would.
@@ -179,7 +186,9 @@ class Connection final : private LoopTask {
   State state_ = State::kOpen;
   bool pinned_ = false;
   bool paused_ = false;
-  bool queued_ = false;  // The connection is in Loop::Impl::queued.
+  bool queued_ = false;       // The connection is in Loop::Impl::queued.
+  bool awaits_turn_ = false;  // The connection is in Loop::Impl::turns.
+  scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool input_ended_ = false;
   bool close_after_flush_ = false;
   bool dirty_ = false;               // The connection is in Loop::Impl::dirty.

@@ -116,7 +116,7 @@ void Loop::Impl::EndIteration() {
   RunTasks();
   ReadQueued();
   bool work_left = hook && hook();
-  for (int round = 1; round < kTaskRounds && !tasks.empty(); ++round) {
+  for (int round = 1; round < kTaskRounds && !work_left && !tasks.empty(); ++round) {
     RunTasks();
     work_left = hook && hook();  // Run the hook again, for any work that these tasks have queued.
   }
@@ -359,6 +359,24 @@ LoopStats Loop::stats() const {
   s.flushes = c.flushes.load(std::memory_order_relaxed);
   s.bytes_out = c.bytes_out.load(std::memory_order_relaxed);
   return s;
+}
+
+void Loop::SliceFrom(scheduler::Priority first) { impl_->sliced_from = first; }
+
+scheduler::PrioritySet Loop::waiting_priorities() const {
+  scheduler::PrioritySet set = 0;
+  for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
+    set |= impl_->turns[level].empty() ? 0 : 1U << level;
+  return set;
+}
+
+bool Loop::ReadNext(scheduler::Priority priority) {
+  std::deque<Connection*>& waiting = impl_->turns[static_cast<size_t>(priority)];
+  if (waiting.empty()) return false;
+  Connection* const connection = waiting.front();
+  waiting.pop_front();
+  connection->TakeTurn();
+  return true;
 }
 
 void Loop::AddTimer(int64_t period_ms, std::function<void()> fn) {

@@ -4,6 +4,9 @@
 // threads have posted, calls the end-of-iteration hook (in which the server drains the priority
 // channel), and finally writes each connection's output with one system call. So all replies of an
 // iteration are sent together.
+//
+// A connection of a sliced priority is not read when it becomes readable. It waits in a list until
+// the hook gives that priority a turn (ReadNext), so that its input costs nothing before then.
 #pragma once
 
 #include <atomic>
@@ -13,6 +16,7 @@
 #include <memory>
 #include <string>
 
+#include "base/scheduler/picker.h"
 #include "base/status.h"
 
 namespace kiwi::net {
@@ -65,9 +69,9 @@ class Loop {
   Loop(const Loop&) = delete;
   Loop& operator=(const Loop&) = delete;
 
-  // Sets a hook that runs at the end of each iteration, before output is written. It runs again if
-  // tasks arrived in the meantime. If it returns true (work is left), the next poll does not block.
-  // Call before Start.
+  // Sets a hook that runs at the end of each iteration, before output is written. If it returns
+  // true (work is left), the next poll does not block. Otherwise it runs again if tasks have
+  // arrived. Call before Start.
   void SetEndOfIteration(std::function<bool()> hook);
   // Sets a hook that runs last in each iteration, after output is written. It must write its own
   // output with Connection::WriteNow. Its result means the same as above. Call before Start.
@@ -107,6 +111,12 @@ class Loop {
 
   // --- the loop's thread, or before Start ---
 
+  // Makes connections of the priority `first` and below wait for ReadNext. Initially that is Low.
+  void SliceFrom(scheduler::Priority first);
+  // Returns the priorities of the connections that wait for ReadNext.
+  scheduler::PrioritySet waiting_priorities() const;
+  // Reads from the connection of this priority that has waited longest. Returns false if none does.
+  bool ReadNext(scheduler::Priority priority);
   // Calls fn every period_ms until the loop stops.
   void AddTimer(int64_t period_ms, std::function<void()> fn);
   // Starts an iteration when the monotonic clock reaches `at_ns`. Does nothing if an earlier

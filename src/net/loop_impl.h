@@ -5,6 +5,7 @@
 #include <uv.h>
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <cstdint>
 #include <deque>
@@ -198,8 +199,11 @@ struct Loop::Impl {
   std::vector<Connection*> connections;
   std::vector<Connection*> dirty;    // Connections with output to flush.
   std::vector<Connection*> leaving;  // Connections to close or move after this iteration.
-  std::deque<Connection*> queued;    // Connections that wait for their turn to be read.
-  size_t held_input = 0;             // The sum of Connection::HoldInput.
+  std::deque<Connection*> queued;    // Connections that wait until less input is held.
+  // Readable connections that wait for Loop::ReadNext, by priority.
+  std::array<std::deque<Connection*>, scheduler::kPriorityCount> turns;
+  scheduler::Priority sliced_from = scheduler::Priority::kLow;
+  size_t held_input = 0;  // The sum of Connection::HoldInput.
   std::vector<std::function<void()>> after_output;
   size_t lingering = 0;  // Number of connections that will close once their pending output is sent.
   struct Timer {

@@ -57,7 +57,6 @@ struct LoopPool::Impl {
   std::vector<MemberPtr> members KIWI_GUARDED_BY(mu);  // the first is loop 0
   bool stopped KIWI_GUARDED_BY(mu) = false;
   int wanted KIWI_GUARDED_BY(mu) = 0;
-  size_t next_to_wake KIWI_GUARDED_BY(mu) = 0;
   int64_t gone_ns KIWI_GUARDED_BY(mu) = 0;
   LoopStats gone KIWI_GUARDED_BY(mu);
   std::atomic<uint64_t> moves_asked{0};
@@ -308,10 +307,12 @@ Loop& LoopPool::first() {
   return impl_->members.front()->loop;
 }
 
-void LoopPool::WakeOne() {
+bool LoopPool::WakeFirst() {
   MutexLock lock(impl_->mu);
-  if (impl_->members.empty()) return;
-  impl_->members[impl_->next_to_wake++ % impl_->members.size()]->loop.Wake();
+  if (impl_->members.empty()) return false;
+  Loop& loop = impl_->members.front()->loop;
+  loop.Wake();
+  return loop.running();
 }
 
 int LoopPool::size() const {

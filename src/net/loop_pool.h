@@ -57,8 +57,7 @@ class LoopPool {
   bool IsDraining(const Loop& loop) const;
 
   Loop& first();
-  // Wakes one loop, a different one with each call.
-  void WakeOne();
+  bool WakeFirst();   // Returns false if that loop is not running.
   int size() const;   // The target number of loops.
   int alive() const;  // Includes loops that are being drained.
   size_t connection_count() const;

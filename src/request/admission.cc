@@ -18,7 +18,6 @@
 #include "request/command_kind.h"
 #include "request/errors.h"
 #include "request/session_state.h"
-#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -262,7 +261,6 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return batch.Reject(gate_->Error());
     if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
-    batch.outcome.end = BatchEnd::kProvedNothing;
     return batch.RejectVerbatim(node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
   }
   if (IsOnKeyspace(command) || command.Is(commands::kScript)) return std::nullopt;
@@ -412,22 +410,6 @@ std::string CheckListener(const SessionState& session, const Command& command) {
 
 }  // namespace
 
-void Admission::AdmitPass(Batch& batch) {
-  Submission& submission = batch.submission;
-  if (!batch.requests.on_keyspace() || submission.refused) return;
-  if (std::exchange(submission.judged, false)) {
-    // On a net loop, reuse the time at which the iteration began instead of reading the clock. That
-    // is precise enough for a queue deadline.
-    const net::Loop* const loop = CurrentLoop();
-    const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
-    if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
-      batch.outcome.end = BatchEnd::kQueuedTooLong;
-    }
-  }
-  submission.refused =
-      !breaker_->all_closed() && !submission.probe && breaker_->IsOpen(batch.priority());
-}
-
 std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   const Args args = batch.ArgsOf(request);
@@ -481,10 +463,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   }
   // Refuse the request if the circuit breaker said so. A request that has been blocked is exempt,
   // because `refused` was set before its wait and may be hours old.
-  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
-    breaker_->CountRefused(batch.priority());
-    return batch.Reject(Breaker::RefusalText(batch.priority()));
-  }
+  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request))
+    return batch.Reject(breaker_->Refuse(Circuit::kWorkers, batch.priority()));
   return std::nullopt;
 }
 
@@ -495,11 +475,10 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   const Command& command = *request.command;
   Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
   if (command.Is(commands::Special::kSlotMap) && MayLackSlotMap()) placement.wait = Wait::kCatchUp;
-  if (placement.wait == Wait::kLeader ||
-      (placement.wait == Wait::kCatchUp && !batch.pass.freshness.proven())) {
-    if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
-    batch.outcome.end = BatchEnd::kProvedNothing;
-  }
+  const Freshness& freshness = batch.pass.freshness;
+  const bool waits =
+      placement.wait == Wait::kLeader || (placement.wait == Wait::kCatchUp && !freshness.proven());
+  if (waits && !freshness.refused()) return Step::kAwaitRead;
   if (!placement.error.empty()) return batch.RejectVerbatim(placement.error);
   if (placement.wait == Wait::kHandover) return AwaitSlots(batch);
   request.on_replica = placement.on_replica;
@@ -517,14 +496,10 @@ bool Admission::Serves(const Batch& batch) const {
 }
 
 Step Admission::AwaitSlots(Batch& batch) {
-  Pass& pass = batch.pass;
   // A client that was already blocked does not wait for the slot. It goes back to waiting for its
   // keys, so that its command's own timeout applies.
   if (batch.next_has_blocked()) return Step::kEndPass;
-  if (pass.gave_up_on_slots()) return batch.RejectVerbatim(commands::kSlotMovingError);
-  // The circuit breaker must not count the wait as a timeout, and ignores passes that begin after a
-  // handover was met.
-  if (!std::exchange(pass.handover.met, true)) return Step::kEndPass;
+  if (batch.pass.gave_up_on_slots()) return batch.RejectVerbatim(commands::kSlotMovingError);
   return batch.AwaitAfterReplies([this, &batch] { return BeginSlotWait(batch); });
 }
 
@@ -553,7 +528,7 @@ std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
 Event Admission::BeginSlotWait(Batch& batch) const {
   // A handover normally takes milliseconds. The limit covers an election in either shard.
   constexpr runtime::Duration kWaitMax = 5s;
-  batch.pass.handover.awaited_version = batch.pass.slots_version;
+  batch.pass.awaited_slots_version = batch.pass.slots_version;
   return {slots_.ChangedSince(batch.pass.slots_version), node_->runtime().After(kWaitMax)};
 }
 
@@ -671,7 +646,6 @@ Step Admission::AwaitLeader(Batch& batch) {
   if (!batch.pass.freshness.refused()) return Step::kAwaitRead;
 
   // No leader has confirmed this node's state in time.
-  batch.outcome.end = BatchEnd::kProvedNothing;
   std::string_view error = node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError;
   if (batch.session().consistency().level == commands::ReadLevel::kBounded) {
     error = kStaleError;
@@ -743,7 +717,6 @@ bool Admission::MayReadStale(const SessionState& session) const {
 
 std::optional<Step> Admission::AdmitMessage(Batch& batch) {
   if (!node_->short_of_space()) return std::nullopt;
-  batch.outcome.end = BatchEnd::kProvedNothing;
   return batch.Reject(kShortOfSpaceError);
 }
 
@@ -751,8 +724,6 @@ std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
   const SessionState& session = batch.session();
   const std::string_view error = WriteError(session, request, MayAddData(session, request));
   if (error.empty()) return std::nullopt;
-  if (node_->storage_failed() || node_->short_of_space())
-    batch.outcome.end = BatchEnd::kProvedNothing;
   return batch.Reject(error);
 }
 

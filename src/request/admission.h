@@ -287,9 +287,6 @@ class Admission {
         memory_(memory),
         recorder_(recorder) {}
 
-  // Checks the queue deadline and the circuit breaker when a thread takes the batch from the
-  // priority channel.
-  void AdmitPass(Batch& batch);
   // Checks the request's command name and argument count, its ACL user, and the state of this node.
   std::optional<Step> Admit(Batch& batch, Request& request);
   // Checks that the request may join the requests that its pass has already run.
@@ -318,6 +315,14 @@ class Admission {
   // Checks that this node accepts writes. Admit also calls this, except for scripts, because Admit
   // cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
+  // Asks the circuit breaker before the first record of a pass. A client that has waited for its
+  // key is exempt.
+  std::optional<Step> AdmitToLog(Batch& batch) const {
+    if (breaker_->all_closed() || batch.has_pending_writes() || batch.next_has_blocked() ||
+        breaker_->Admit(Circuit::kLog, batch.priority(), batch.watched))
+      return std::nullopt;
+    return batch.Reject(breaker_->Refuse(Circuit::kLog, batch.priority()));
+  }
   // Lets the first write of a pass wait for a moment, if the throttle delays one of its keys. A
   // blocking command is exempt.
   std::optional<Step> Throttle(Batch& batch, const Request& request) const {

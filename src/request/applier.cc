@@ -27,6 +27,7 @@
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
+#include "raft/core/message.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/read_lease.h"
 #include "request/command_kind.h"
@@ -48,6 +49,7 @@ using resp::ReplyWriter;
 namespace {
 
 static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
+static_assert(keyspace::kLevelOfVersion13 == raft::kFlowFeatureLevel);
 static_assert(keyspace::kSlotsPerStripe == raft::ReadLease::kStripeSlots);
 
 constexpr char kExecName[] = "exec";

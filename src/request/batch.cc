@@ -20,6 +20,7 @@ void Requests::Clear() {
   kept_.clear();
   block_.Reset();
   input_bytes_ = 0;
+  cost_ns_ = 0;
   slow_ = on_keyspace_ = own_pace_ = false;
 }
 
@@ -43,6 +44,12 @@ void Requests::Add(const commands::Command* command, size_t first_arg, scheduler
   if (command == nullptr || command->spec->keys.first != 1 || count < 2) return;
   if (const std::string_view key = args_[first_arg + 1]; key.size() <= kSmallValueBytes)
     items_.back().key = keyspace::HashedKey::Of(key, hash_seed);
+}
+
+bool Requests::only_reads() const {
+  return !items_.empty() && std::ranges::all_of(items_, [](const Request& request) {
+    return request.command != nullptr && request.command->Is(commands::kReadOnly);
+  });
 }
 
 void Requests::AddFault(InputFault fault, std::string_view text) {
@@ -90,7 +97,7 @@ void Pass::Clear() {
   begin = next = 0;
   needs_worker = false;
   freshness = {};
-  handover = {};
+  awaited_slots_version = 0;
   applied = {};
   ClearBounded(&log.encoded);
   if (!log.spliced.empty()) log.spliced = {};

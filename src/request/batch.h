@@ -37,8 +37,8 @@
 //
 //   state      owner                 thread
 //   IDLE       the session           The session's loop, which sends replies and parses requests.
-//   QUEUED     the priority channel  None. The batch may have to wait for room in its queue.
-//   RUNNING    the batch runner      A worker, or any net loop if the batch is fast.
+//   QUEUED     a priority channel    None. The channel is that of its loop, or that of the workers.
+//   RUNNING    the batch runner      A worker, or the session's loop if the batch is fast.
 //   PARKED     one of these:         None. The batch waits for:
 //                Node::AwaitRead       this node's data to become fresh enough
 //                BlockedClients        a key, as in BLPOP
@@ -49,7 +49,7 @@
 //                                    has woken (Pass::held_reply), or for other nodes.
 //
 // A batch is also queued again if it needs a worker, as for deferred replies, or if a blocking
-// command must start over. Its session may withdraw it from a full queue or from BlockedClients.
+// command must start over. Its session may withdraw it from BlockedClients.
 //
 // Unless its records were skipped, a batch has no unapplied writes when it is parked or moves to a
 // worker. So RunPass can simply call Batch::BeginPass again and continue at `pass.next`. The
@@ -58,6 +58,7 @@
 
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -179,6 +180,7 @@ class Requests {
   std::vector<std::string_view>& parsed_args() { return args_; }
   void Add(const commands::Command* command, size_t first_arg, scheduler::Priority priority,
            uint64_t hash_seed);
+  void AddCost(int64_t ns) { cost_ns_ += ns; }
   // Adds a final request that reports a parse error. `text` must outlive the request.
   void AddFault(InputFault fault, std::string_view text);
   // Consumes the first `size` bytes of the connection's input, and keeps them alive because the
@@ -217,8 +219,10 @@ class Requests {
   bool slow() const { return slow_; }
   // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
   bool on_keyspace() const { return on_keyspace_; }
+  // Returns true if nothing is lost by dropping the requests.
+  bool only_reads() const;
+  int64_t cost_ns() const { return cost_ns_; }  // See CostModel.
   // Returns true if a request may be slow by design (BLPOP, WAIT, DEBUG, RAFT commands and so on).
-  // The batch's duration then says nothing about the health of the storage.
   bool own_pace() const { return own_pace_; }
 
  private:
@@ -228,6 +232,7 @@ class Requests {
   net::InputBlock block_;
   std::deque<std::string> kept_;  // Owns the strings that replace parsed arguments.
   size_t input_bytes_ = 0;
+  int64_t cost_ns_ = 0;
   scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool slow_ = false;
   bool on_keyspace_ = false;
@@ -354,15 +359,12 @@ class Freshness {
   bool refused_ = false;
 };
 
-// The timing and circuit breaker state of one pass, set when the session submits it.
-// Admission::AdmitPass updates `refused` when the pass leaves the queue.
+// The timing of one pass, and its place in the queues. The session and the dispatcher write it.
 struct Submission {
   int64_t since_ns = 0;
-  bool timed = false;  // True if this pass's response time is measured.
-  // Circuit breaker state.
-  bool judged = false;   // The breaker counts the outcome of the pass.
-  bool refused = false;  // Requests on the keyspace are answered with -TRYAGAIN.
-  bool probe = false;
+  bool timed = false;    // The response time of the pass is measured.
+  bool refused = false;  // The workers' circuit is open, so requests on the keyspace get -TRYAGAIN.
+  bool delayed = false;  // The pass has found the workers' queue full.
 };
 
 // The records of a pass. Only the methods of Batch write it.
@@ -443,10 +445,8 @@ struct Pass {
 
   // --- Admission, for the rest of the batch ---
   Freshness freshness;
-  struct Handover {
-    bool met = false;              // A request has had to wait for a slot handover.
-    uint64_t awaited_version = 0;  // The value of slots_version at the last such wait.
-  } handover;
+  uint64_t awaited_slots_version =
+      0;  // The value of slots_version at the last wait for a handover.
 
   // --- BatchApplier ---
   struct Applied {
@@ -461,7 +461,7 @@ struct Pass {
   PassMemory memory;  // MemoryLimiter
   LapTimer timer;     // CommandRecorder
 
-  bool gave_up_on_slots() const { return handover.awaited_version == slots_version; }
+  bool gave_up_on_slots() const { return awaited_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
   void Clear();  // Resets the state for the next batch.
 };
@@ -473,7 +473,6 @@ struct PassOutcome {
   resp::ReplyMemory memory;  // For `replies`, or for PassLog::side.
   // Reply data that a worker writes after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
-  BatchEnd end = BatchEnd::kDone;
   // All times are set only if `times.sampled` is true. A timed or traced pass sets at least
   // `dequeued`.
   PassTimes times;
@@ -495,9 +494,11 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   Requests requests;
   TraceId trace_id;      // Null unless the batch is traced or sampled for a span.
   Span* span = nullptr;  // Null unless the batch has a span, which BatchTracer owns.
-  // The batch's link in the circuit breaker's watch list. Only the session's loop uses it.
   WatchedBatch watched;
   Submission submission;
+  // Not 0 while the batch is queued beyond the capacity of the workers' channel. Its session then
+  // reads no further requests.
+  std::atomic<int64_t> paused_since_ns{0};
   Pass pass;
   BlockedWait wait;  // The wait of the next request, if it blocks.
   // The large arguments of the request at `large_request`, or null.
@@ -612,6 +613,14 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // nobody receives, or overwrite what the client wrote after reconnecting.
   bool WantsRetry() const final {
     return !session_.closed() && !session_.input_ended() && !session_.record->killed();
+  }
+  // A client that has waited for its key or its upload keeps its place.
+  bool sheddable() const final {
+    return !wait.waited() && large_args == nullptr && pass.log.removals.empty();
+  }
+  int64_t cost_ns() const final {
+    constexpr int64_t kReplyNs = 8000;  // The system call that sends the replies.
+    return kReplyNs + requests.cost_ns();
   }
   scheduler::Priority priority() const final { return requests.priority(); }
   bool slow() const final { return pass.log.slow; }

@@ -31,6 +31,8 @@ bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
   // A forwarded write has no commit time, so use the current time.
   if (PassTimes& times = batch.outcome.times; times.sampled && times.log.committed == 0)
     times.log.committed = Ticks::Now();
+  if (batch.watched.waits(Circuit::kLog))
+    batch.watched.EndWait(Circuit::kLog, SystemClock().MonotonicNs());
   SessionState& session = batch.session();
   Pass& pass = batch.pass;
   const std::string& user = session.user().name;

@@ -47,10 +47,10 @@ bool IsHttp(std::string_view command) {
 
 }  // namespace
 
-bool BatchParser::Parse(net::Connection& connection, Requests& requests) {
-  bool any = ParseInput(connection, requests);
+bool BatchParser::Parse(net::Connection& connection, Requests& requests, const Slices& slices) {
+  bool any = ParseInput(connection, requests, slices);
   while (!any && !failed_ && connection.input().Pull(parser_.bytes_wanted()))
-    any = ParseInput(connection, requests);
+    any = ParseInput(connection, requests, slices);
   connection.SetReadHint(parser_.bytes_wanted());
   if (any) waits_ = 0;
   parsed_bytes_ = requests.bytes_held() + requests.arg_count() * sizeof(std::string_view);
@@ -61,7 +61,8 @@ bool BatchParser::Parse(net::Connection& connection, Requests& requests) {
   return any;
 }
 
-bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
+bool BatchParser::ParseInput(net::Connection& connection, Requests& requests,
+                             const Slices& slices) {
   const std::string_view input = connection.input().data();
   if (input.empty()) return false;
   if (skipping_) [[unlikely]]
@@ -113,6 +114,11 @@ bool BatchParser::ParseInput(net::Connection& connection, Requests& requests) {
       break;
     }
     requests.Add(command, first, priority, hash_seed);
+    requests.AddCost(stats_.costs().Estimate(command, args, consumed));
+    if (priority >= slices.first) [[unlikely]] {
+      const bool writes = command != nullptr && command->Is(commands::kWrite);
+      if (requests.cost_ns() >= (writes ? slices.write_ns : scheduler::kSliceNs)) break;
+    }
     // A command such as CLIENT PRIORITY affects the requests after it, so it ends the batch.
     if (command != nullptr && command->spec->ends_batch) break;
   }

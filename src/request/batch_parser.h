@@ -20,15 +20,21 @@ class BatchParser {
   BatchParser(const keyspace::Keyspace* keyspace, SessionState* state, Stats* stats)
       : keyspace_(*keyspace), state_(*state), stats_(*stats) {}
 
+  // A batch of the priority `first` or below ends after one slice of estimated cost. One that
+  // writes may take `write_ns`, so that a single connection can fill the log's window.
+  struct Slices {
+    scheduler::Priority first;
+    int64_t write_ns;
+  };
   // Fills the empty `requests`, and consumes their input. Returns false if there is none to run.
-  bool Parse(net::Connection& connection, Requests& requests);
+  bool Parse(net::Connection& connection, Requests& requests, const Slices& slices);
   // Returns true once the input has been malformed. Nothing more can be parsed then.
   bool failed() const { return failed_; }
   // Returns true if `bytes` of unparsed input fit into memory. May be called at any time.
   bool ReserveAhead(size_t bytes) { return memory_.TryResize(parsed_bytes_ + bytes); }
 
  private:
-  bool ParseInput(net::Connection& connection, Requests& requests);
+  bool ParseInput(net::Connection& connection, Requests& requests, const Slices& slices);
   bool ReservePartial(net::Connection& connection);
   bool SkipInput(net::Connection& connection, Requests& requests);
   void Finish(net::Connection& connection, Requests& requests, size_t used);

@@ -127,6 +127,7 @@ commands::DetachedCall BeginDetachedCall(const Batch& batch) {
 // --- ClientBatch ---
 
 void ClientBatch::Run() {
+  if (!path_.dispatcher.OnDequeued(*this)) return;
   const RunningAt level(priority());
   if (outcome.deferred.pending()) [[unlikely]] {
     return runner_.RunDeferredReply(*this);
@@ -141,20 +142,6 @@ void ClientBatch::Run() {
   // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
   // end of its iteration.
   if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
-}
-
-void ClientBatch::OnWaitBegins() {
-  Backpressure& backpressure = path_.backpressure;
-  delayed = true;
-  waits_since_ns_ = SystemClock().MonotonicNs();
-  backpressure.full.Begin(waits_since_ns_);
-  backpressure.waiting_requests.fetch_add(requests.size() - pass.next, std::memory_order_relaxed);
-}
-
-void ClientBatch::OnWaitEnds() {
-  Backpressure& backpressure = path_.backpressure;
-  backpressure.waiting_requests.fetch_sub(requests.size() - pass.next, std::memory_order_relaxed);
-  backpressure.full.End(waits_since_ns_, SystemClock().MonotonicNs());
 }
 
 void ClientBatch::ReadReady(raft::ReadProof proof) {
@@ -178,7 +165,10 @@ void ClientBatch::Failed(raft::ProposalError error) {
 void BatchRunner::RunPass(Batch& batch) {
   if (batch.pass.skipped) [[unlikely]]
     return ProposeAgain(batch);
-  path_.admission.AdmitPass(batch);
+  if (batch.session().abandoned() && batch.requests.only_reads()) [[unlikely]] {
+    batch.session().CloseAfterReply();
+    return Complete(batch);
+  }
   const uint64_t begin_ticks = batch.BeginPass(path_.admission.slots_version());
   if (batch.requests.empty()) [[unlikely]] {
     const Step step = path_.authorizer.LogInByCertificate(batch);
@@ -193,10 +183,10 @@ void BatchRunner::RunPass(Batch& batch) {
     if (path_.dispatcher.Holds(batch)) break;
     if (transaction.elided_watch && !MayFollowElidedWatch(batch.session(), request)) break;
 
-    if (const Step step = Execute(batch, request); step != Step::kDone) [[unlikely]] {
+    if (Step step = Execute(batch, request); step != Step::kDone) [[unlikely]] {
       if (step == Step::kBlocked) return;
+      if (step == Step::kMoveToWorker) step = AskForWorker(batch, request);
       if (step == Step::kLastOfPass) ++batch.pass.next;
-      if (step == Step::kMoveToWorker) batch.pass.needs_worker = true;
       if (MustEndPassFor(step, batch)) break;
       if (!Reject(batch, request, step)) return Wait(batch, step);
     }
@@ -233,6 +223,17 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (const auto step = path_.admission.Throttle(batch, request)) return *step;
   if (const auto step = path_.blocking.Await(batch, request)) return *step;
   return RunCommand(batch, request);
+}
+
+// Returns kMoveToWorker, unless the circuit breaker refuses that wait.
+Step BatchRunner::AskForWorker(Batch& batch, const Request& request) {
+  const bool asks =
+      CurrentLoop() != nullptr && IsOnKeyspace(*request.command) && !batch.next_has_blocked();
+  if (asks && !path_.breaker.Admit(Circuit::kWorkers, batch.priority(), batch.watched))
+    return batch.Reject(path_.breaker.Refuse(Circuit::kWorkers, batch.priority()));
+  batch.pass.needs_worker = true;
+  batch.submission.refused = false;
+  return Step::kMoveToWorker;
 }
 
 // Answers the request and returns true if `step` is a rejection.
@@ -323,6 +324,7 @@ Step BatchRunner::ExecuteWrite(Batch& batch, Request& request) {
     if (const std::optional<Step> step = path_.reads.AnswerNoOpWrite(batch, request)) return *step;
   }
   if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
+  if (const std::optional<Step> step = path_.admission.AdmitToLog(batch)) return *step;
   if (needs_memory || !request.command->Is(commands::kBlocking) ||
       GrowsAboveMaxmemory(*request.command)) {
     const MemoryVerdict memory = needs_memory ? path_.memory.Reserve(batch, request)
@@ -363,6 +365,7 @@ Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   if (const std::string error = commands::OnceError(args); !error.empty())
     return batch.Reject(error);
   if (const std::optional<Step> step = path_.admission.AdmitSize(batch, request, 0)) return *step;
+  if (const std::optional<Step> step = path_.admission.AdmitToLog(batch)) return *step;
   const MemoryVerdict memory = path_.memory.Reserve(batch, request);
   if (memory.wait) return *memory.wait;
 
@@ -459,6 +462,9 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
 
 void BatchRunner::Propose(Batch& batch) {
   batch.SealRecords();
+  const net::Loop* const loop = CurrentLoop();  // The start of its iteration is precise enough.
+  const int64_t woke_ns = loop != nullptr ? loop->woke_ns() : 0;
+  batch.watched.BeginWait(Circuit::kLog, woke_ns != 0 ? woke_ns : SystemClock().MonotonicNs());
   FailsFast(batch, batch.pass.begin) ? batch.Failed(raft::ProposalError::kNotLeader)
                                      : path_.node.Propose(&batch);
 }
@@ -578,23 +584,25 @@ void BatchRunner::LogAgain(Batch& batch, Request& request) {
 
 void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   Pass& pass = batch.pass;
+  const bool unknown = error == ProposalError::kUnknown;
+  const bool by_storage =
+      error == ProposalError::kStorage || (unknown && path_.node.storage_failed());
+  batch.watched.CancelLogWait(by_storage);
   if (LogsBlockingCommand(batch)) {
     path_.blocking.EndWait(batch);
     // The command never reached the log, so the client stays blocked until there is a new leader.
     if (error == ProposalError::kNotLeader && batch.wait.waited()) return RunAgain(batch);
   }
 
-  const bool unknown = error == ProposalError::kUnknown;
-  const bool by_storage =
-      error == ProposalError::kStorage || (unknown && path_.node.storage_failed());
-  batch.outcome.end = by_storage ? BatchEnd::kStorageError : BatchEnd::kProvedNothing;
   batch.outcome.times.sampled = false;
   if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
 
   // The node did not retry the write, because the client has disconnected. Close the session, so
   // that the client's later writes do not run either.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
-  std::string text(ProposalErrorText(error));
+  std::string text(error == ProposalError::kShed
+                       ? path_.breaker.Refuse(Circuit::kLog, batch.priority())
+                       : std::string(ProposalErrorText(error)));
   if (path_.gate.fenced()) {
     text = unknown ? text + "; this node is fenced from its cluster" : path_.gate.Error();
     batch.session().CloseAfterReply();

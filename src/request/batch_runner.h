@@ -42,6 +42,7 @@ class BatchRunner {
 
  private:
   Step Execute(Batch& batch, Request& request);
+  Step AskForWorker(Batch& batch, const Request& request);
   bool Reject(Batch& batch, Request& request, Step step);
   void Wait(Batch& batch, Step step);
   std::optional<Step> ContinueAdmitted(Batch& batch, Request& request);
@@ -83,20 +84,15 @@ class ClientBatch final : public Batch {
 
   // --- scheduler::Task ---
   void Run() override;
-  void OnWaitBegins() override;
-  void OnWaitEnds() override;
 
   // --- raft::Proposal and raft::ReadWaiter ---
   void Failed(raft::ProposalError error) override;
   void ReadReady(raft::ReadProof proof) override;
   void ReadRefused() override;
 
-  bool delayed = false;  // True if the current pass had to wait for room in the priority channel.
-
  private:
   RequestPath& path_;
   BatchRunner runner_;
-  int64_t waits_since_ns_ = 0;
 };
 
 }  // namespace kiwi::request

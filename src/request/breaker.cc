@@ -1,6 +1,7 @@
 #include "request/breaker.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
 #include "base/clock.h"
@@ -11,163 +12,202 @@ namespace kiwi::request {
 using scheduler::FailureKind;
 using scheduler::Priority;
 
-Breaker::Breaker(const BreakerSettings& settings) : circuit_(settings.circuit) {
-  StoreLimits(settings);
-}
+using scheduler::BreakerState;
+using scheduler::CircuitBreaker;
 
-void Breaker::StoreLimits(const BreakerSettings& settings) {
-  enabled_.store(settings.circuit.enabled, std::memory_order_relaxed);
-  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
-    const int64_t timeout = settings.timeout_ms[l] * kNsPerMs;
-    const int64_t deadline = settings.queue_deadline_ms[l] * kNsPerMs;
-    timeout_ns_[l].store(timeout, std::memory_order_relaxed);
-    queue_deadline_ns_[l].store(deadline != 0 ? deadline : timeout / 2, std::memory_order_relaxed);
-  }
-}
-
-Breaker::Admission Breaker::Admit(Priority level, bool may_probe, int64_t now_ns) {
-  MutexLock lock(mu_);
-  const Admission admission = circuit_.Admit(level, may_probe, now_ns / kNsPerMs);
-  Publish();
-  return admission;
-}
-
-void Breaker::Record(Priority level, const scheduler::BreakerCounts& counts, int64_t now_ns) {
-  MutexLock lock(mu_);
-  circuit_.Record(level, counts, now_ns / kNsPerMs);
-  Publish();
-}
-
-void Breaker::EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ns) {
-  MutexLock lock(mu_);
-  circuit_.EndProbe(level, probe, result, now_ns / kNsPerMs);
-  Publish();
-}
-
-void Breaker::Tick(int64_t now_ns) {
-  MutexLock lock(mu_);
-  circuit_.Tick(now_ns / kNsPerMs);
-  Publish();
+Breaker::Breaker(const BreakerSettings& settings, Log log) : log_(std::move(log)) {
+  SetSettings(settings, 0);
 }
 
 void Breaker::SetSettings(const BreakerSettings& settings, int64_t now_ns) {
-  StoreLimits(settings);
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l)
+    timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
+  for (const Circuit circuit : kCircuits)
+    Update(circuit, [&](CircuitBreaker& c) { c.SetOptions(settings.circuit, now_ns / kNsPerMs); });
+}
+
+bool Breaker::Ask(Circuit circuit, Priority level, WatchedBatch& batch) {
+  if (batch.probe_[circuit] != 0) return true;
+  CircuitBreaker::Admission admission;
+  const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;
+  Update(circuit,
+         [&](CircuitBreaker& c) { admission = c.Admit(level, /*may_probe=*/true, now_ms); });
+  batch.probe_[circuit] = admission.probe;
+  return admission.verdict != CircuitBreaker::Verdict::kRefused;
+}
+
+void Breaker::Tick(int64_t now_ns) {
+  (void)WasLeaderlessSince(now_ns, now_ns);
+  const bool stalled = log_.stalled();
+  for (const Circuit circuit : kCircuits) {
+    Update(circuit, [&](CircuitBreaker& c) {
+      stalled&& circuit == Circuit::kLog ? c.HoldOpen(now_ns / kNsPerMs)
+                                         : c.Tick(now_ns / kNsPerMs);
+    });
+  }
+  if (const scheduler::PrioritySet opened = to_shed_.exchange(0))
+    log_.shed(static_cast<Priority>(std::countr_zero(opened)));
+}
+
+bool Breaker::WasLeaderlessSince(int64_t since_ns, int64_t now_ns) {
+  if (!log_.has_leader(now_ns)) leaderless_ns_.store(now_ns, std::memory_order_relaxed);
+  return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
+}
+
+void Breaker::Update(Circuit circuit, const std::function<void(CircuitBreaker&)>& change) {
   MutexLock lock(mu_);
-  circuit_.SetOptions(settings.circuit, now_ns / kNsPerMs);
-  Publish();
+  CircuitBreaker& changed = circuits_[circuit];
+  const uint64_t before = changed.transition_count();
+  change(changed);
+  if (changed.transition_count() == before) return;
+  const auto& all = changed.transitions();
+  for (size_t i = all.size() - std::min<size_t>(changed.transition_count() - before, all.size());
+       i < all.size(); ++i) {
+    const scheduler::BreakerTransition& t = all[i];
+    KIWI_LOG(
+        kWarn,
+        "circuit breaker priority={} circuit={} from={} to={} cause={} failures={} requests={}",
+        PriorityName(t.level), CircuitName(circuit), BreakerStateName(t.from),
+        BreakerStateName(t.to), BreakerCauseName(t.cause), t.failures, t.requests);
+    transitions_.push_back({t, circuit});
+    if (transitions_.size() > CircuitBreaker::kHistory) transitions_.pop_front();
+    if (t.to == BreakerState::kOpen && circuit == Circuit::kLog) to_shed_ |= SetOf(t.level);
+  }
+  scheduler::PrioritySet not_closed = 0;
+  for (const CircuitBreaker& each : circuits_.values) {
+    for (const Priority level : {Priority::kHigh, Priority::kNormal, Priority::kLow})
+      not_closed |= each.state(level) == BreakerState::kClosed ? 0 : SetOf(level);
+  }
+  not_closed_.store(not_closed, std::memory_order_relaxed);
 }
 
-void Breaker::Publish() {
-  const uint64_t unlogged = circuit_.transition_count() - transitions_logged_;
-  if (unlogged == 0) return;
-  transitions_logged_ = circuit_.transition_count();
-  uint32_t states = 0;
-  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
-    const auto level = static_cast<Priority>(l);
-    states |= static_cast<uint32_t>(circuit_.state(level)) << Shift(level);
-  }
-  states_.store(states, std::memory_order_relaxed);
-  const auto& all = circuit_.transitions();
-  for (size_t i = all.size() - std::min<size_t>(unlogged, all.size()); i < all.size(); ++i) {
-    KIWI_LOG(kWarn, "circuit breaker priority={} from={} to={} cause={} failures={} requests={}",
-             PriorityName(all[i].level), BreakerStateName(all[i].from), BreakerStateName(all[i].to),
-             BreakerCauseName(all[i].cause), all[i].failures, all[i].requests);
-  }
-}
-
-std::string Breaker::RefusalText(Priority level) {
+std::string Breaker::Refuse(Circuit circuit, Priority level) {
+  refused_[static_cast<size_t>(level)].fetch_add(1, std::memory_order_relaxed);
   return "TRYAGAIN the circuit breaker of priority " + std::string(PriorityName(level)) +
-         " is open, because too many of its requests failed or took too long. Nothing was done; "
-         "retry later.";
+         " is open, because too many requests waited too long for " +
+         (circuit == Circuit::kLog ? "the log" : "a worker") + ". Nothing was done; retry later.";
 }
 
 BreakerStatus Breaker::Status(int64_t now_ns) const {
   BreakerStatus status;
-  status.enabled = enabled();
   status.now_ms = now_ns / kNsPerMs;
   MutexLock lock(mu_);
+  status.enabled = circuits_[Circuit::kLog].options().enabled;
   for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
-    const auto level = static_cast<Priority>(l);
-    status.levels[l] = {.state = circuit_.state(level),
-                        .opened = circuit_.opened(level),
-                        .refused = refused_[l].load(std::memory_order_relaxed),
-                        .totals = circuit_.totals(level),
-                        .window = circuit_.InWindow(level)};
+    const auto priority = static_cast<Priority>(l);
+    BreakerStatus::Level& level = status.levels[l];
+    level.refused = refused_[l].load(std::memory_order_relaxed);
+    for (const Circuit circuit : kCircuits) {
+      const CircuitBreaker& each = circuits_[circuit];
+      level.states[circuit] = each.state(priority);
+      if (level.state == BreakerState::kClosed || each.state(priority) == BreakerState::kOpen)
+        level.state = each.state(priority);
+      level.opened += each.opened(priority);
+      level.totals.Add(each.totals(priority));
+      level.window.Add(each.InWindow(priority));
+    }
   }
-  status.transitions = circuit_.transitions();
+  status.transitions = transitions_;
   return status;
 }
 
-// --- outcomes of one loop ---
-
-using ProbeResult = Breaker::ProbeResult;
-
-namespace {
-
-void Unlink(WatchedBatch& batch) {
-  batch.older->newer = batch.newer;
-  batch.newer->older = batch.older;
-  batch.older = batch.newer = nullptr;
-}
-
-}  // namespace
+// --- the waits of one loop ---
 
 BreakerWatch::BreakerWatch(Breaker* breaker) : breaker_(breaker) {
-  for (WatchedBatch& level : levels_) level.older = level.newer = &level;
+  for (WatchedBatch& level : levels_) level.older_ = level.newer_ = &level;
 }
 
-void BreakerWatch::Begin(WatchedBatch& batch) {
-  WatchedBatch& end = levels_[static_cast<size_t>(batch.level)];
-  batch.older = end.older;
-  batch.newer = &end;
-  end.older->newer = &batch;
-  end.older = &batch;
+void BreakerWatch::Begin(WatchedBatch& batch, Priority level, int64_t now_ns) {
+  WatchedBatch& end = levels_[static_cast<size_t>(level)];
+  batch.level_ = level;
+  batch.begun_ns_ = now_ns;
+  batch.older_ = end.older_;
+  batch.newer_ = &end;
+  end.older_->newer_ = &batch;
+  end.older_ = &batch;
 }
 
-void BreakerWatch::End(WatchedBatch& batch, BatchEnd end, int64_t now_ns) {
-  if (!batch.watched()) return;
-  Unlink(batch);
-  if (end == BatchEnd::kProvedNothing) return EndProbe(batch, ProbeResult::kProvedNothing, now_ns);
-  if (end == BatchEnd::kStorageError) return Fail(batch, FailureKind::kStorage, now_ns);
-  if (now_ns - batch.since_ns > breaker_->timeout_ns(batch.level)) {
-    return Fail(batch, FailureKind::kTimeout, now_ns);
+void BreakerWatch::Unlink(WatchedBatch& batch) {
+  batch.older_->newer_ = batch.newer_;
+  batch.newer_->older_ = batch.older_;
+  batch.older_ = batch.newer_ = nullptr;
+}
+
+void BreakerWatch::End(WatchedBatch& batch, int64_t now_ns) {
+  if (std::exchange(batch.storage_failed_, false) && batch.older_ != nullptr)
+    Fail(batch, Circuit::kLog, FailureKind::kStorage, /*since_ns=*/INT64_MAX, now_ns);
+  for (const Circuit circuit : kCircuits) {
+    const WatchedBatch::Ended wait = std::exchange(batch.ended_[circuit], {});
+    if (batch.older_ == nullptr || wait.since_ns == 0) {
+      EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+    } else if (wait.until_ns - wait.since_ns > breaker_->timeout_ns(batch.level_)) {
+      Fail(batch, circuit, FailureKind::kTimeout, wait.since_ns, now_ns);
+    } else {
+      ++counts_[circuit][static_cast<size_t>(batch.level_)].succeeded;
+      EndProbe(batch, circuit, ProbeResult::kSucceeded, now_ns);
+    }
   }
-  if (end == BatchEnd::kQueuedTooLong) return Fail(batch, FailureKind::kQueue, now_ns);
-  ++counts_[static_cast<size_t>(batch.level)].succeeded;
-  EndProbe(batch, ProbeResult::kSucceeded, now_ns);
+  if (batch.older_ != nullptr) Unlink(batch);
+}
+
+void BreakerWatch::OnClientLeft(WatchedBatch& batch, int64_t now_ns) {
+  FailIfWaiting(batch, kPatienceNsMin, FailureKind::kAbandoned, now_ns);
 }
 
 void BreakerWatch::Sweep(int64_t now_ns) {
   // Start with the lowest priority level: if two levels time out after a stall, the breaker must
   // open for the lower one first.
   for (size_t l = scheduler::kPriorityCount; l-- > 0;) {
-    const auto level = static_cast<scheduler::Priority>(l);
+    const auto level = static_cast<Priority>(l);
     const int64_t timeout_ns = breaker_->timeout_ns(level);
-    for (WatchedBatch* oldest = levels_[l].newer;
-         oldest != &levels_[l] && now_ns - oldest->since_ns > timeout_ns;
-         oldest = levels_[l].newer) {
-      Unlink(*oldest);
-      Fail(*oldest, FailureKind::kTimeout, now_ns);
+    for (WatchedBatch* next = levels_[l].newer_; next != &levels_[l];) {
+      WatchedBatch& batch = *std::exchange(next, next->newer_);
+      const bool old = now_ns - batch.begun_ns_ > timeout_ns;
+      if (!old && !breaker_->Refuses(level)) break;
+      FailIfWaiting(batch, timeout_ns, FailureKind::kTimeout, now_ns);
+      if (batch.waits(Circuit::kLog) || batch.waits(Circuit::kWorkers)) continue;
+      // The batch runs or is blocked, perhaps for hours. It must not keep the place of a probe.
+      for (const Circuit circuit : kCircuits)
+        EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+      if (old && batch.older_ != nullptr) Unlink(batch);
     }
-    const scheduler::BreakerCounts counts = std::exchange(counts_[l], {});
-    if (counts.requests() > 0) breaker_->Record(level, counts, now_ns);
+    for (const Circuit circuit : kCircuits) {
+      const scheduler::BreakerCounts counts = std::exchange(counts_[circuit][l], {});
+      if (counts.requests() == 0) continue;
+      breaker_->Update(circuit,
+                       [&](CircuitBreaker& c) { c.Record(level, counts, now_ns / kNsPerMs); });
+    }
   }
   // Even without new failures, a level's breaker may open as old successes leave its time window.
   breaker_->Tick(now_ns);
 }
 
-void BreakerWatch::Fail(WatchedBatch& batch, FailureKind kind, int64_t now_ns) {
-  if (kind == FailureKind::kTimeout && breaker_->WasLeaderlessSince(batch.since_ns)) {
-    return EndProbe(batch, ProbeResult::kProvedNothing, now_ns);
+void BreakerWatch::FailIfWaiting(WatchedBatch& batch, int64_t wait_ns_min, FailureKind kind,
+                                 int64_t now_ns) {
+  for (const Circuit circuit : kCircuits) {
+    const int64_t since_ns = batch.since_ns_[circuit].load(std::memory_order_relaxed);
+    if (batch.older_ != nullptr && since_ns != 0 && now_ns - since_ns > wait_ns_min)
+      Fail(batch, circuit, kind, since_ns, now_ns);
   }
-  counts_[static_cast<size_t>(batch.level)].Fail(kind);
-  EndProbe(batch, ProbeResult::kFailed, now_ns);
 }
 
-void BreakerWatch::EndProbe(WatchedBatch& batch, ProbeResult result, int64_t now_ns) {
-  if (batch.probe == 0) [[likely]]
+void BreakerWatch::Fail(WatchedBatch& batch, Circuit circuit, FailureKind kind, int64_t since_ns,
+                        int64_t now_ns) {
+  Unlink(batch);
+  if (circuit == Circuit::kLog && breaker_->WasLeaderlessSince(since_ns, now_ns))
+    return EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+  counts_[circuit][static_cast<size_t>(batch.level_)].Fail(kind);
+  EndProbe(batch, circuit, ProbeResult::kFailed, now_ns);
+}
+
+void BreakerWatch::EndProbe(WatchedBatch& batch, Circuit circuit, ProbeResult result,
+                            int64_t now_ns) {
+  if (batch.probe_[circuit].load(std::memory_order_relaxed) == 0) [[likely]]
     return;
-  breaker_->EndProbe(batch.level, std::exchange(batch.probe, 0), result, now_ns);
+  const uint64_t probe = batch.probe_[circuit].exchange(0);
+  breaker_->Update(circuit, [&](CircuitBreaker& c) {
+    c.EndProbe(batch.level_, probe, result, now_ns / kNsPerMs);
+  });
 }
 
 config::Rows BreakerRows(BreakerSettings& o) {
@@ -177,8 +217,9 @@ config::Rows BreakerRows(BreakerSettings& o) {
   constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
   return {
       Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
-           "Circuit breaker: while too many requests of a priority fail, answer its requests with "
-           "-TRYAGAIN at once."),
+           "Circuit breaker: while too many requests of a priority wait in vain for the log or for "
+           "a worker, "
+           "answer those that would wait there with -TRYAGAIN at once."),
       Int("runtime.breaker.window-ms", &o.circuit.window_ms, kFromField, 100, 3600000, kMutable,
           "Milliseconds over which requests and failures are counted. Requests that a connection "
           "sends together count as one."),
@@ -193,21 +234,14 @@ config::Rows BreakerRows(BreakerSettings& o) {
       Int("runtime.breaker.probe-count", &o.circuit.probe_count, kFromField, 1, 100000, kMutable,
           "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
       Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
-          "Count a high-priority request as failed after this many milliseconds without a reply. "
-          "It also counts as failed if it is queued for half of this time. "
-          "The request still runs, and its client gets the reply."),
+          "Count a high-priority request as failed after it has waited this many milliseconds for "
+          "the log "
+          "or for a worker. It still runs, and its client gets the reply. A request also counts "
+          "as failed if its client closes the connection after waiting 250 ms."),
       Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
           kMutable, "Like timeout-high-ms, for normal priority."),
       Int("runtime.breaker.timeout-low-ms", &o.timeout_ms[kLow], kFromField, 1, kIntMax, kMutable,
           "Like timeout-high-ms, for low priority."),
-      Int("runtime.breaker.queue-deadline-high-ms", &o.queue_deadline_ms[kHigh], kFromField, 0,
-          kIntMax, kMutable | kTestOnly,
-          "Count a high-priority request as failed if it was queued for this many milliseconds "
-          "before it ran; 0: half of timeout-high-ms."),
-      Int("runtime.breaker.queue-deadline-normal-ms", &o.queue_deadline_ms[kNormal], kFromField, 0,
-          kIntMax, kMutable | kTestOnly, "Like queue-deadline-high-ms, for normal priority."),
-      Int("runtime.breaker.queue-deadline-low-ms", &o.queue_deadline_ms[kLow], kFromField, 0,
-          kIntMax, kMutable | kTestOnly, "Like queue-deadline-high-ms, for low priority."),
   };
 }
 

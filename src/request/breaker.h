@@ -1,164 +1,210 @@
-// Connects the circuit breaker (base/scheduler/circuit_breaker.h) to the request path. Breaker is
-// shared by all threads. While it is closed for every priority level, a check costs one relaxed
-// load. Each net loop has a BreakerWatch that reports the outcomes of that loop's batches.
+// Connects circuit breakers (base/scheduler/circuit_breaker.h) to the two waits that can last: for
+// the log, and for a worker (docs/decisions/015-circuit-breaker.md). Each priority has a circuit
+// for each, which is asked where the wait begins. So a read that a net loop can answer is never
+// refused, and is no probe.
+//
+// Breaker is shared by all threads. While all circuits are closed, a check costs one relaxed load.
+// Each net loop has a BreakerWatch that reports the waits of that loop's batches.
 #pragma once
 
 #include <array>
 #include <atomic>
+#include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <string>
+#include <string_view>
 
 #include "base/mutex.h"
 #include "base/scheduler/circuit_breaker.h"
+#include "base/scheduler/picker.h"
 #include "config/option.h"
 
 namespace kiwi::request {
 
+enum class Circuit : uint8_t { kLog, kWorkers };
+inline constexpr std::array kCircuits = {Circuit::kLog, Circuit::kWorkers};
+constexpr std::string_view CircuitName(Circuit circuit) {
+  return circuit == Circuit::kLog ? "log" : "workers";
+}
+
+// A value for each circuit.
+template <typename T>
+struct ByCircuit {
+  T& operator[](Circuit circuit) { return values[static_cast<size_t>(circuit)]; }
+  const T& operator[](Circuit circuit) const { return values[static_cast<size_t>(circuit)]; }
+  std::array<T, kCircuits.size()> values = {};
+};
+
 struct BreakerSettings {
   scheduler::BreakerOptions circuit;
-  // Time limits by priority; the critical priority has none. Both count from the time a batch is
-  // queued: timeout_ms until its replies are ready, and queue_deadline_ms until it starts to run.
-  // A queue deadline of 0 stands for half of the timeout.
+  // The longest wait that is no failure, by priority. The critical priority has no limit.
   std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
-  std::array<int64_t, scheduler::kPriorityCount> queue_deadline_ms = {};
 };
 
 config::Rows BreakerRows(BreakerSettings& o);
 
-// The breaker's state, for INFO and the metrics.
+// The breaker's state, for INFO and the metrics. Counts are sums over both circuits.
 struct BreakerStatus {
   struct Level {
-    scheduler::BreakerState state = scheduler::BreakerState::kClosed;
-    uint64_t opened = 0;              // How many times this level's breaker has opened.
+    ByCircuit<scheduler::BreakerState> states;
+    scheduler::BreakerState state = scheduler::BreakerState::kClosed;  // The worse of the two.
+    uint64_t opened = 0;
     uint64_t refused = 0;             // Requests answered with -TRYAGAIN.
     scheduler::BreakerCounts totals;  // Since the server started.
     scheduler::BreakerCounts window;  // Within the current window.
   };
+  struct Transition : scheduler::BreakerTransition {
+    Circuit circuit = Circuit::kLog;
+  };
   bool enabled = false;
   // The current monotonic time, on the same clock as the times in `transitions`.
   int64_t now_ms = 0;
-  std::array<Level, scheduler::kPriorityCount> levels;   // Indexed by priority.
-  std::deque<scheduler::BreakerTransition> transitions;  // Oldest first.
+  std::array<Level, scheduler::kPriorityCount> levels;  // Indexed by priority.
+  std::deque<Transition> transitions;                   // Oldest first.
 };
 
+// The waits of one pass. The owner of the batch begins and ends them, and the session's loop judges
+// them. Times are monotonic.
+class WatchedBatch {
+ public:
+  void BeginWait(Circuit circuit, int64_t now_ns) {
+    since_ns_[circuit].store(now_ns, std::memory_order_relaxed);
+  }
+  bool waits(Circuit circuit) const {
+    return since_ns_[circuit].load(std::memory_order_relaxed) != 0;
+  }
+  // Requires waits(circuit).
+  void EndWait(Circuit circuit, int64_t now_ns) {
+    ended_[circuit] = {since_ns_[circuit].load(std::memory_order_relaxed), now_ns};
+    since_ns_[circuit].store(0, std::memory_order_relaxed);
+  }
+  // Ends the wait for the log without a result, or with a failure of the disk.
+  void CancelLogWait(bool by_storage) {
+    since_ns_[Circuit::kLog].store(0, std::memory_order_relaxed);
+    storage_failed_ = by_storage;
+  }
+  // Returns the duration of the wait that has ended last, or 0.
+  int64_t waited_ns(Circuit circuit) const {
+    return ended_[circuit].until_ns - ended_[circuit].since_ns;
+  }
+
+ private:
+  friend class Breaker;
+  friend class BreakerWatch;
+  struct Ended {
+    int64_t since_ns = 0;
+    int64_t until_ns = 0;
+  };
+
+  ByCircuit<std::atomic<int64_t>> since_ns_;  // 0 while the batch does not wait.
+  ByCircuit<Ended> ended_;
+  ByCircuit<std::atomic<uint64_t>> probe_;  // Not 0 if a half-open circuit let the batch through.
+  bool storage_failed_ = false;
+  // Only the session's loop uses the rest.
+  WatchedBatch* older_ = nullptr;  // Null while the batch is not in the list of its watch.
+  WatchedBatch* newer_ = nullptr;
+  int64_t begun_ns_ = 0;
+  scheduler::Priority level_ = scheduler::Priority::kNormal;
+};
+
+// Thread-safe. Times are monotonic.
 class Breaker {
  public:
-  using Admission = scheduler::CircuitBreaker::Admission;
-  using ProbeResult = scheduler::CircuitBreaker::ProbeResult;
+  // What the breaker needs of the log. None of the functions may block.
+  struct Log {
+    // Waits during a failover do not count, because an election delays them without any overload.
+    std::function<bool(int64_t now_ns)> has_leader = [](int64_t) { return true; };
+    std::function<bool()> stalled = [] { return false; };  // Holds the log's circuits open.
+    // Fails the queued writes of this priority and below. Called after a circuit of the log has
+    // opened.
+    std::function<void(scheduler::Priority)> shed = [](scheduler::Priority) {};
+  };
 
-  explicit Breaker(const BreakerSettings& settings);
+  Breaker(const BreakerSettings& settings, Log log);
 
-  // --- the hot path ---
-  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
-  bool all_closed() const { return states_.load(std::memory_order_relaxed) == 0; }
-  bool IsOpen(scheduler::Priority level) const {
-    return (states_.load(std::memory_order_relaxed) >> Shift(level) & kStateMask) ==
-           static_cast<uint32_t>(scheduler::BreakerState::kOpen);
+  bool all_closed() const { return not_closed_.load(std::memory_order_relaxed) == 0; }
+  // Returns true if a circuit of the priority is open or half open.
+  bool Refuses(scheduler::Priority level) const {
+    return (not_closed_.load(std::memory_order_relaxed) & SetOf(level)) != 0;
   }
-  int64_t timeout_ns(scheduler::Priority level) const {
-    return timeout_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
+  // Returns true if the batch may begin to wait. The caller must own the batch.
+  bool Admit(Circuit circuit, scheduler::Priority level, WatchedBatch& batch) {
+    return !Refuses(level) || Ask(circuit, level, batch);
   }
-  int64_t queue_deadline_ns(scheduler::Priority level) const {
-    return queue_deadline_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
-  }
+  // Counts a refused request, and returns its error, which says that the client may repeat it.
+  std::string Refuse(Circuit circuit, scheduler::Priority level);
 
-  // Call this while the node knows no leader. Batches that time out meanwhile do not count as
-  // failures, because an election delays them without any overload.
-  void NoteLeaderless(int64_t now_ns) { leaderless_ns_.store(now_ns, std::memory_order_relaxed); }
-  bool WasLeaderlessSince(int64_t since_ns) const {
-    return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
-  }
-
-  // --- locking wrappers of CircuitBreaker, with monotonic times ---
-  Admission Admit(scheduler::Priority level, bool may_probe, int64_t now_ns) KIWI_EXCLUDES(mu_);
-  void Record(scheduler::Priority level, const scheduler::BreakerCounts& counts, int64_t now_ns)
-      KIWI_EXCLUDES(mu_);
-  void EndProbe(scheduler::Priority level, uint64_t probe, ProbeResult result, int64_t now_ns)
-      KIWI_EXCLUDES(mu_);
-  void Tick(int64_t now_ns) KIWI_EXCLUDES(mu_);
   void SetSettings(const BreakerSettings& settings, int64_t now_ns) KIWI_EXCLUDES(mu_);
-
-  void CountRefused(scheduler::Priority level) {
-    refused_[static_cast<size_t>(level)].fetch_add(1, std::memory_order_relaxed);
-  }
-  // Returns the error for a refused request. It says that the client may repeat the request.
-  static std::string RefusalText(scheduler::Priority level);
   BreakerStatus Status(int64_t now_ns) const KIWI_EXCLUDES(mu_);
 
  private:
-  static constexpr uint32_t kStateMask = 3;
-  static uint32_t Shift(scheduler::Priority level) { return 2 * static_cast<uint32_t>(level); }
-  void StoreLimits(const BreakerSettings& settings);
-  void Publish() KIWI_REQUIRES(mu_);
+  friend class BreakerWatch;
 
-  std::atomic<uint32_t> states_{0};  // The BreakerState of each priority level, in two bits each.
-  std::atomic<bool> enabled_{false};
+  bool Ask(Circuit circuit, scheduler::Priority level, WatchedBatch& batch) KIWI_EXCLUDES(mu_);
+  // Calls `change` for the circuit under the lock, and then acts on its transitions.
+  void Update(Circuit circuit, const std::function<void(scheduler::CircuitBreaker&)>& change)
+      KIWI_EXCLUDES(mu_);
+  void Tick(int64_t now_ns) KIWI_EXCLUDES(mu_);
+  bool WasLeaderlessSince(int64_t since_ns, int64_t now_ns);
+  int64_t timeout_ns(scheduler::Priority level) const {
+    return timeout_ns_[static_cast<size_t>(level)].load(std::memory_order_relaxed);
+  }
+
+  const Log log_;
+  std::atomic<scheduler::PrioritySet> not_closed_{0};
+  std::atomic<scheduler::PrioritySet> to_shed_{
+      0};  // The log's circuits that have opened since Tick.
   std::atomic<int64_t> leaderless_ns_{0};
   std::array<std::atomic<int64_t>, scheduler::kPriorityCount> timeout_ns_{};
-  std::array<std::atomic<int64_t>, scheduler::kPriorityCount> queue_deadline_ns_{};
   std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> refused_{};
 
   mutable Mutex mu_;
-  scheduler::CircuitBreaker circuit_ KIWI_GUARDED_BY(mu_);
-  uint64_t transitions_logged_ KIWI_GUARDED_BY(mu_) = 0;
+  ByCircuit<scheduler::CircuitBreaker> circuits_ KIWI_GUARDED_BY(mu_);
+  std::deque<BreakerStatus::Transition> transitions_ KIWI_GUARDED_BY(mu_);
 };
 
-// --- outcomes of one loop ---
+// Counts the waits of one net loop's batches. A wait fails as soon as it exceeds its priority's
+// timeout, because none would end while a disk stalls. It also fails if its client leaves, so
+// clients supply their own timeouts, and a patient one gets backpressure instead of errors. A pass
+// fails at most once.
 //
-// BreakerWatch counts the successful and failed batches of one net loop for the circuit breaker. A
-// batch counts as failed as soon as it exceeds its priority's timeout, because no batch would
-// finish while a disk stalls. If the batch finishes later, it is not counted again.
-//
-// Watching a batch costs one list insertion and one addition. Sweep passes the counts to the
-// breaker.
-
-// Links a batch into the watch list of its loop. Only that loop uses it.
-struct WatchedBatch {
-  WatchedBatch* older = nullptr;  // Null while the batch is not watched.
-  WatchedBatch* newer = nullptr;
-  int64_t since_ns = 0;
-  scheduler::Priority level = scheduler::Priority::kNormal;
-  // The probe id if a half-open breaker let this batch through as a probe; otherwise 0.
-  uint64_t probe = 0;
-
-  bool watched() const { return older != nullptr; }
-};
-
-// The result of a batch or of one of its passes.
-enum class BatchEnd : uint8_t {
-  kDone,  // A success, unless the batch timed out.
-  kStorageError,
-  kQueuedTooLong,  // The batch missed its queue deadline but was still executed.
-  kProvedNothing,  // Not counted: the batch was refused, paused or had no leader.
-};
-
 // Only the loop's thread may use this class. All times are monotonic.
 class BreakerWatch {
  public:
+  // A client that closes its connection sooner has not given up because of the wait.
+  static constexpr int64_t kPatienceNsMin = 250'000'000;
+
   explicit BreakerWatch(Breaker* breaker);  // `breaker` must outlive this object.
   BreakerWatch(const BreakerWatch&) = delete;
   BreakerWatch& operator=(const BreakerWatch&) = delete;
 
-  // Watches the batch until End is called or the batch times out. Batches must be added in order of
-  // since_ns, and must not move in memory while they are watched.
-  void Begin(WatchedBatch& batch);
-  // Counts the batch's outcome. Does nothing if the batch is not watched.
-  void End(WatchedBatch& batch, BatchEnd end, int64_t now_ns);
-  // Counts timed-out batches as failed, and reports all counts to the breaker. Call this several
+  // Watches the pass until End. The batch must not move in memory meanwhile.
+  void Begin(WatchedBatch& batch, scheduler::Priority level, int64_t now_ns);
+  // Counts the waits of the pass, if it was watched. Call this after every pass.
+  void End(WatchedBatch& batch, int64_t now_ns);
+  void OnClientLeft(WatchedBatch& batch, int64_t now_ns);
+  // Counts the waits that have timed out, and reports all counts to the breaker. Call this ten
   // times a second.
   void Sweep(int64_t now_ns);
 
  private:
-  void Fail(WatchedBatch& batch, scheduler::FailureKind kind, int64_t now_ns);
-  void EndProbe(WatchedBatch& batch, Breaker::ProbeResult result, int64_t now_ns);
+  using ProbeResult = scheduler::CircuitBreaker::ProbeResult;
+
+  void FailIfWaiting(WatchedBatch& batch, int64_t wait_ns_min, scheduler::FailureKind kind,
+                     int64_t now_ns);
+  void Fail(WatchedBatch& batch, Circuit circuit, scheduler::FailureKind kind, int64_t since_ns,
+            int64_t now_ns);
+  void EndProbe(WatchedBatch& batch, Circuit circuit, ProbeResult result, int64_t now_ns);
+  static void Unlink(WatchedBatch& batch);
 
   Breaker* const breaker_;
   // One circular list of watched batches per priority level. Each element here is a list's
-  // sentinel, whose `newer` points to the oldest batch.
+  // sentinel, whose `newer_` points to the oldest batch.
   std::array<WatchedBatch, scheduler::kPriorityCount> levels_;
   // Counts that Sweep has not reported yet.
-  std::array<scheduler::BreakerCounts, scheduler::kPriorityCount> counts_;
+  ByCircuit<std::array<scheduler::BreakerCounts, scheduler::kPriorityCount>> counts_;
 };
 
 }  // namespace kiwi::request

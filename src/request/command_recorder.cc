@@ -420,6 +420,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
            elapsed_ns / 1000, session.record->endpoint.address);
 
   StatsBlock& block = recorder_->counters();
+  recorder_->stats_->costs().Learn(command, call_.args, elapsed_ns, block.calls(command.id));
   block.Record(command.id, elapsed_ns);
   block.Add(Counter::kCommandsProcessed);
   connection::ClientRecord::Count(session.record->commands_run,

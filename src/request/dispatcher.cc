@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/scheduler/worker_pool.h"
 #include "request/batch.h"
 #include "request/breaker.h"
@@ -13,7 +14,6 @@
 
 namespace kiwi::request {
 
-using scheduler::Affinity;
 using scheduler::Priority;
 
 // --- backpressure ---
@@ -84,6 +84,8 @@ void UpcomingKeys::Prefetch(keyspace::Keyspace& keyspace) {
 LoopState::~LoopState() {
   backpressure_->delayed.Add(delayed_);
   backpressure_->others.Add(others_);
+  for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
+    backpressure_->taken[level] += channel_->taken(static_cast<Priority>(level));
 }
 
 void LoopState::Add(Member* session) { sessions_[session->id()] = session; }
@@ -136,65 +138,79 @@ int64_t LoopState::TakeDelayUs() {
 
 // --- the dispatcher ---
 
-SubmitResult Dispatcher::Submit(Batch& batch) {
+bool Dispatcher::Submit(Batch& batch) {
   // If the batch only has deferred replies left to write, skip the admission checks. It is still
   // counted in under_way_.
   if (batch.outcome.deferred.pending()) {
     Resume(batch);
-    return {};
+    return true;
   }
-  if (Holds(batch)) return {.paused = true};
-  if (batch.requests.on_keyspace() && !breaker_.all_closed()) [[unlikely]]
-    AskBreaker(batch);
+  if (Holds(batch)) return false;
   under_way_.fetch_add(1, std::memory_order_relaxed);
-  const Affinity affinity = AffinityOf(batch);
-  if (batch.submission.refused) {
-    PushWithoutWaiting(batch, affinity);
-    return {};
+  const Priority priority = batch.priority();
+  if (priority == Priority::kHigh) [[unlikely]] {
+    // Threads rarely write the shared time.
+    const int64_t until_ns = batch.submission.since_ns + scheduler::kHighMemoryNs;
+    if (until_ns - slices_normal_until_ns_.load(std::memory_order_relaxed) > 1000 * kNsPerMs)
+      slices_normal_until_ns_.store(until_ns, std::memory_order_relaxed);
   }
-  // Queue a slow batch after the pending fast ones. The fast ones run only at the end of the loop's
-  // iteration, so an idle worker would otherwise run the slow batch first.
-  if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
-    return {};
-  return {.wait_id = channel_.Push(&batch, batch.priority(), affinity)};
-}
-
-bool Dispatcher::Withdraw(scheduler::WaitId wait_id, Priority priority) {
-  if (wait_id == scheduler::kDidNotWait || !channel_.Withdraw(wait_id, priority)) return false;
-  OnBatchBack();
+  scheduler::PriorityChannel& own = LoopState::Of(batch.session().loop()).channel();
+  if (GoesToWorkers(batch)) {
+    batch.submission.refused =
+        batch.requests.on_keyspace() && !breaker_.Admit(Circuit::kWorkers, priority, batch.watched);
+    // The loop runs its batches only at the end of its iteration. An idle worker must not overtake
+    // them, so this batch then follows them through the loop's channel.
+    if (GoesToWorkers(batch) && own.depth(priority) == 0) {
+      PushToWorkers(batch);
+      return true;
+    }
+  }
+  own.Push(&batch, priority);
   return true;
 }
 
-void Dispatcher::PushWithoutWaiting(Batch& batch, Affinity affinity) {
-  if (channel_.TryPush(&batch, batch.priority(), affinity)) return;
-  channel_.Push(&batch, Priority::kCritical, affinity);
-}
-
-// Lets the circuit breaker decide whether the batch is admitted, refused, or run as a probe.
-void Dispatcher::AskBreaker(Batch& batch) {
-  const auto admission =
-      breaker_.Admit(batch.priority(), batch.submission.judged, batch.submission.since_ns);
-  batch.submission.refused = admission.verdict == scheduler::CircuitBreaker::Verdict::kRefused;
-  batch.submission.probe = admission.verdict == scheduler::CircuitBreaker::Verdict::kProbe;
-  batch.watched.probe = admission.probe;
-}
-
 void Dispatcher::Resume(Batch& batch) {
-  const Affinity affinity = AffinityOf(batch);
-  if (affinity == Affinity::kWorkerOnly) {
-    channel_.Push(&batch, batch.priority(), affinity);
-    return;
-  }
+  if (GoesToWorkers(batch)) return PushToWorkers(batch);
   net::Loop& home = batch.session().loop();
   const net::LoopHold hold(home);
-  PushWithoutWaiting(batch, affinity);
+  LoopState::Of(home).channel().Push(&batch, batch.priority());
   home.Wake();
 }
 
-Affinity Dispatcher::AffinityOf(const Batch& batch) {
-  if (batch.submission.refused && !batch.requests.own_pace()) [[unlikely]]
-    return Affinity::kAny;
-  return batch.needs_worker() ? Affinity::kWorkerOnly : Affinity::kAny;
+// A loop refuses requests on the keyspace itself, unless their batch has other slow commands.
+bool Dispatcher::GoesToWorkers(const Batch& batch) const {
+  if (batch.submission.refused && !batch.requests.own_pace() && !batch.pass.needs_worker)
+      [[unlikely]]
+    return false;
+  return batch.needs_worker() || !inline_execution_.load(std::memory_order_relaxed);
+}
+
+void Dispatcher::PushToWorkers(Batch& batch) {
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  if (channel_.full(batch.priority())) [[unlikely]] {
+    batch.submission.delayed = true;
+    batch.paused_since_ns = now_ns;
+    backpressure_.full.Begin(now_ns);
+    ++backpressure_.full_by_priority[static_cast<size_t>(batch.priority())];
+    backpressure_.waiting_requests += batch.requests.size();
+  }
+  batch.watched.BeginWait(Circuit::kWorkers, now_ns);
+  channel_.Push(&batch, batch.priority());
+}
+
+bool Dispatcher::OnDequeued(Batch& batch) {
+  if (!batch.watched.waits(Circuit::kWorkers)) [[likely]] {
+    if (!GoesToWorkers(batch)) return true;
+    PushToWorkers(batch);
+    return false;
+  }
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  batch.watched.EndWait(Circuit::kWorkers, now_ns);
+  if (batch.paused_since_ns != 0) [[unlikely]] {
+    backpressure_.waiting_requests -= batch.requests.size();
+    backpressure_.full.End(batch.paused_since_ns.exchange(0), now_ns);
+  }
+  return true;
 }
 
 void Dispatcher::Pause(PauseMode mode, int64_t until_ms) {
@@ -230,32 +246,42 @@ config::Rows DispatchRows(DispatchOptions& o) {
   constexpr int64_t kQueueMax = 1 << 24;
   return {
       Bool("runtime.storage-reserve", &o.reserve_worker, "yes", kMutable | kTestOnly,
-           "Keep one extra worker for critical requests and (with strict scheduling) high-priority "
-           "ones, so that they need not wait for a free worker."),
+           "Keep one extra worker for critical and high-priority requests, "
+           "so that they need not wait for a free worker."),
       Int("runtime.storage-substitutes-max", &o.substitutes_max, "64", 0,
           scheduler::WorkerPool::LongWait::kSubstitutesMax, kMutable | kTestOnly,
           "Number of extra workers that may stand in for waiting ones."),
+      Bool("runtime.inline-execution", &o.inline_execution, kFromField, kMutable,
+           "Let event loops run short commands themselves. With no, every command goes through the "
+           "queues to a worker, which costs throughput and latency."),
       Bool("network.read-only", &o.read_only, "no", kMutable,
            "Refuse writes from clients of this node (-READONLY). Writes through other nodes are "
            "still replicated to it."),
-      Enum("runtime.priority.scheduling", &o.channel.weighted, kFromField, "strict|weighted",
-           kMutable,
-           "strict: always serve higher priorities first. weighted: share the time by the weights "
-           "below, so that no priority starves."),
-      Int("runtime.priority.weight-high", &o.channel.weights[kHigh], kFromField, 1, 1000, kMutable,
-          "Share of high-priority requests under weighted scheduling."),
-      Int("runtime.priority.weight-normal", &o.channel.weights[kNormal], kFromField, 1, 1000,
-          kMutable, "Share of normal-priority requests under weighted scheduling."),
-      Int("runtime.priority.weight-low", &o.channel.weights[kLow], kFromField, 1, 1000, kMutable,
-          "Share of low-priority requests under weighted scheduling."),
+      Enum("runtime.priority.scheduling", &o.channel.scheduling.weighted, kFromField,
+           "strict|weighted", kMutable,
+           "strict: serve higher priorities first, except for floor-percent. weighted: share the "
+           "time by the weights "
+           "below."),
+      Int("runtime.priority.floor-percent", &o.channel.scheduling.floor_percent, kFromField, 0, 30,
+          kMutable,
+          "Share of the time that a priority gets under strict scheduling once higher ones have "
+          "passed it over for 50 ms. "
+          "With 0, it can starve."),
+      Int("runtime.priority.weight-high", &o.channel.scheduling.weights[kHigh], kFromField, 1, 1000,
+          kMutable, "Share of high-priority requests under weighted scheduling."),
+      Int("runtime.priority.weight-normal", &o.channel.scheduling.weights[kNormal], kFromField, 1,
+          1000, kMutable, "Share of normal-priority requests under weighted scheduling."),
+      Int("runtime.priority.weight-low", &o.channel.scheduling.weights[kLow], kFromField, 1, 1000,
+          kMutable, "Share of low-priority requests under weighted scheduling."),
       Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
           kMutable,
-          "Maximum number of queued high-priority batches. While the queue is full, the server "
-          "does not read from the clients that fill it."),
+          "Number of high-priority batches that wait for a worker when their queue is full. The "
+          "server "
+          "does not read from the clients whose batches are queued beyond it."),
       Int("runtime.priority.queue-normal", &o.channel.capacity[kNormal], kFromField, 16, kQueueMax,
-          kMutable, "Maximum number of queued normal-priority batches."),
+          kMutable, "Like queue-high, for normal priority."),
       Int("runtime.priority.queue-low", &o.channel.capacity[kLow], kFromField, 16, kQueueMax,
-          kMutable, "Maximum number of queued low-priority batches."),
+          kMutable, "Like queue-high, for low priority."),
   };
 }
 

@@ -1,4 +1,4 @@
-// The dispatcher passes batches through the priority channel to the threads that run them. It
+// The dispatcher passes batches through the priority channels to the threads that run them. It
 // consults the circuit breaker, pauses batches during CLIENT PAUSE, and tells paused sessions when
 // to submit again. LoopState is its counterpart on each net loop.
 #pragma once
@@ -8,10 +8,12 @@
 #include <cstddef>
 #include <cstdint>
 #include <list>
+#include <memory>
 #include <string_view>
 #include <unordered_map>
 
 #include "base/scheduler/priority_channel.h"
+#include "base/scheduler/recent_min.h"
 #include "commands/core/command.h"
 #include "config/option.h"
 #include "keyspace/keyspace.h"
@@ -31,7 +33,7 @@ struct Request;
 // --- backpressure ---
 //
 // Counts how often and how long the server stopped reading sockets, and the added latency. There
-// are two causes: a full priority level in the channel, and a client that does not read its
+// are two causes: a full priority in the workers' channel, and a client that does not read its
 // replies.
 
 // Upper bounds of the histogram of pause durations. An extra bucket holds longer pauses.
@@ -92,14 +94,17 @@ class LatencySum {
 };
 
 struct Backpressure {
-  Pauses full;                              // A priority level of the channel was full.
-  Pauses unread;                            // A client left too many replies unread.
-  std::atomic<size_t> waiting_requests{0};  // Requests waiting for room in their priority level.
+  Pauses full;    // A priority level of the channel was full.
+  Pauses unread;  // A client left too many replies unread.
+  std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> full_by_priority{};
+  std::atomic<size_t> waiting_requests{0};  // Requests that were queued beyond the capacity.
   // Bytes of input buffered for clients that are paused until they read their replies.
   std::atomic<size_t> read_ahead{0};
   // Latency sums from net loops that have exited. A running loop keeps its sums in its LoopState.
-  LatencySum delayed;  // Batches that waited for room in their level.
+  LatencySum delayed;  // Batches that were queued beyond the capacity.
   LatencySum others;
+  std::array<std::atomic<uint64_t>, scheduler::kPriorityCount>
+      taken{};  // From those loops' channels.
 };
 
 // --- prefetching ---
@@ -130,9 +135,9 @@ class UpcomingKeys {
 
 // --- the state of a net loop ---
 //
-// The sessions of one net loop share a LoopState, which the loop holds as its context. It lists the
-// sessions, queues those that CLIENT PAUSE has paused, sums their latencies, and watches their
-// batches for the circuit breaker.
+// The sessions of one net loop share a LoopState, which the loop holds as its context. It has the
+// loop's channel, lists the sessions, queues those that CLIENT PAUSE has paused, sums their
+// latencies, and watches their batches for the circuit breaker.
 
 // Only the loop's thread may call the methods, except where noted.
 class LoopState {
@@ -153,12 +158,17 @@ class LoopState {
   using WaitPosition = std::list<Member*>::iterator;
 
   // The arguments must outlive this object.
-  LoopState(net::Loop* loop, Backpressure* backpressure, Breaker* breaker)
-      : loop_(loop), backpressure_(backpressure), watch_(breaker) {}
+  LoopState(net::Loop* loop, std::shared_ptr<scheduler::PriorityChannel> channel,
+            Backpressure* backpressure, Breaker* breaker)
+      : loop_(loop), channel_(std::move(channel)), backpressure_(backpressure), watch_(breaker) {}
   ~LoopState();
   // Returns the state of a loop of the server's pool. Any thread may call this.
   static LoopState& Of(net::Loop& loop) { return *static_cast<LoopState*>(loop.context()); }
   net::Loop& loop() const { return *loop_; }
+  scheduler::PriorityChannel& channel() const { return *channel_; }  // For any thread.
+  scheduler::Picker& picker() { return picker_; }
+  // The waits for the log of this loop's batches.
+  scheduler::RecentMin& log_wait() { return log_wait_; }
 
   void Add(Member* session);
   void Remove(const Member& session);
@@ -175,7 +185,7 @@ class LoopState {
   // Records the time from dequeuing a batch until its replies were ready.
   void CountResponse(uint64_t ns);
   // Records the time from submitting a batch until its replies were ready. `delayed` is true if it
-  // waited for room in the channel.
+  // found the workers' channel full.
   void CountLatency(int64_t ns, bool delayed) { (delayed ? delayed_ : others_).Add(ns); }
   BreakerWatch& watch() { return watch_; }
   UpcomingKeys& upcoming_keys() { return upcoming_keys_; }
@@ -194,6 +204,9 @@ class LoopState {
 
  private:
   net::Loop* const loop_;
+  const std::shared_ptr<scheduler::PriorityChannel> channel_;
+  scheduler::Picker picker_;
+  scheduler::RecentMin log_wait_;
   Backpressure* const backpressure_;
   std::unordered_map<uint64_t, Member*> sessions_;
   std::list<Member*> waiting_;
@@ -213,30 +226,31 @@ class LoopState {
 
 // --- the dispatcher ---
 
-struct SubmitResult {
-  bool paused = false;                                 // CLIENT PAUSE has paused the batch.
-  scheduler::WaitId wait_id = scheduler::kDidNotWait;  // Set if the batch's queue was full.
-};
-
 // The class is thread-safe.
 class Dispatcher {
  public:
-  // The arguments must outlive all submitted batches.
-  Dispatcher(scheduler::PriorityChannel* channel, Breaker* breaker, net::LoopPool* loops)
-      : channel_(*channel), breaker_(*breaker), loops_(*loops) {}
+  // `channel` is that of the workers. The arguments must outlive all submitted batches.
+  Dispatcher(scheduler::PriorityChannel* channel, Breaker* breaker, Backpressure* backpressure,
+             net::LoopPool* loops)
+      : channel_(*channel), breaker_(*breaker), backpressure_(*backpressure), loops_(*loops) {}
 
   // --- sessions ---
-  // Takes ownership of the batch and queues it, or lets it wait for room. If the result is
-  // `paused`, the session keeps the batch and submits it again when the pause ends
-  // (Member::Resubmit).
-  SubmitResult Submit(Batch& batch);
-  // Withdraws a batch that is still waiting for room in the channel, and returns it to its session.
-  // Returns false if the batch is no longer waiting.
-  bool Withdraw(scheduler::WaitId wait_id, scheduler::Priority priority);
-  // Requeues a batch that needs another pass or has finished waiting. If the queue for its priority
-  // is full, a fast batch is queued with Priority::kCritical instead, and a slow one waits for
-  // room.
+  // Takes ownership of the batch and queues it. Call this on the session's loop. Returns false if
+  // CLIENT PAUSE holds the batch, which the session then keeps until Member::Resubmit.
+  bool Submit(Batch& batch);
+  // Requeues a batch that needs another pass or has finished waiting.
   void Resume(Batch& batch);
+  // Call this on the thread that has taken the batch from a channel. Returns false if the batch has
+  // been passed on to the workers.
+  bool OnDequeued(Batch& batch);
+  // Returns the highest priority whose work is cut into slices. That is Normal only after a
+  // client's High request, so that users who set no priorities are not affected.
+  scheduler::Priority sliced_from(int64_t now_ns) const {
+    return now_ns < slices_normal_until_ns_.load(std::memory_order_relaxed)
+               ? scheduler::Priority::kNormal
+               : scheduler::Priority::kLow;
+  }
+  void SetInlineExecution(bool on) { inline_execution_ = on; }
   // Notes that a submitted batch is back in its session with all replies written.
   void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }
   // Returns the number of batches that were submitted and are not back yet.
@@ -256,29 +270,32 @@ class Dispatcher {
   // Returns true if CLIENT PAUSE blocks the batch's next request. The caller must own the batch.
   bool Holds(const Batch& batch) const;
 
-  // Returns true if any worker-only tasks are queued.
-  bool workers_have_more() const { return channel_.worker_only_depth() > 0; }
+  // Returns true if any tasks wait for a worker.
+  bool workers_have_more() const { return channel_.waiting() != 0; }
 
   // Stops sessions from starting new batches, for shutdown.
   void Drain() { draining_ = true; }
   bool draining() const { return draining_.load(std::memory_order_relaxed); }
 
  private:
-  void AskBreaker(Batch& batch);
-  void PushWithoutWaiting(Batch& batch, scheduler::Affinity affinity);
-  static scheduler::Affinity AffinityOf(const Batch& batch);
+  bool GoesToWorkers(const Batch& batch) const;
+  void PushToWorkers(Batch& batch);
 
   scheduler::PriorityChannel& channel_;
   Breaker& breaker_;
+  Backpressure& backpressure_;
   net::LoopPool& loops_;
   std::atomic<size_t> under_way_{0};
   std::atomic<bool> draining_{false};
+  std::atomic<bool> inline_execution_{true};
+  std::atomic<int64_t> slices_normal_until_ns_{0};
   std::atomic<int64_t> pause_until_ms_{0};  // 0 while there is no pause.
   std::atomic<bool> pause_all_{false};
 };
 
 struct DispatchOptions {
   scheduler::ChannelOptions channel;
+  bool inline_execution = true;
   bool reserve_worker = false;
   int substitutes_max = 0;
   bool read_only = false;

@@ -70,6 +70,8 @@ constexpr std::string_view ProposalErrorText(raft::ProposalError error) {
       return kNoLeaderError;
     case raft::ProposalError::kStorage:
       return kStorageFailedError;
+    case raft::ProposalError::kShed:
+      return "TRYAGAIN the circuit breaker has opened. Nothing was done; retry later.";
     case raft::ProposalError::kShutdown:
       return "LOADING The server is shutting down";
     case raft::ProposalError::kUnknown:

@@ -2,6 +2,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <utility>
 
 #include "base/clock.h"
 #include "base/process.h"
@@ -10,71 +11,104 @@
 #include "request/thread_state.h"
 
 namespace kiwi::request {
+
+using scheduler::Priority;
+
 namespace {
 
-// A loop polls its sockets again after this many tasks or this much time. One task may hold a
-// thousand requests.
-constexpr int kMaxTasksPerIteration = 256;
-constexpr uint64_t kDrainNs = 2'000'000;
+// The turn of a priority that is not sliced still ends, so that its first replies are sent.
+constexpr int64_t kWholeTurnNs = 4 * scheduler::kSliceNs;
 constexpr int64_t kBreakerMs = 100;
 
 }  // namespace
 
-LoopDriver::LoopDriver(Engine* engine, scheduler::PriorityChannel* channel,
-                       Backpressure* backpressure, Breaker* breaker, pubsub::Pubsub* pubsub,
-                       Clock* clock)
+LoopDriver::LoopDriver(Engine* engine, const Dispatcher* dispatcher, Backpressure* backpressure,
+                       Breaker* breaker, pubsub::Pubsub* pubsub, Clock* clock)
     : engine_(engine),
-      channel_(channel),
+      dispatcher_(dispatcher),
       backpressure_(backpressure),
       breaker_(breaker),
       pubsub_(pubsub),
       clock_(clock) {}
 
 void LoopDriver::SetUp(net::Loop& loop) {
-  const auto state = std::make_shared<LoopState>(&loop, backpressure_, breaker_);
+  MutexLock lock(mu_);
+  const auto state = std::make_shared<LoopState>(
+      &loop,
+      std::exchange(has_first_, true) ? std::make_shared<scheduler::PriorityChannel>()
+                                      : first_channel_,
+      backpressure_, breaker_);
+  state->picker().SetPolicy(policy_);
   loop.SetContext(state);
-  loop.SetEndOfIteration([this, &loop] { return Drain(loop); });
+  loop.SetEndOfIteration([this, &loop] { return RunTurn(loop); });
   loop.AddTimer(1000, [this, raw = state.get()] { raw->Tick(clock_->MonotonicNs() / 1'000'000); });
   loop.AddTimer(1000, ReleaseThreadCache);
   loop.AddTimer(kBreakerMs,
                 [this, raw = state.get()] { raw->watch().Sweep(clock_->MonotonicNs()); });
 }
 
-bool LoopDriver::Drain(net::Loop& loop) {
-  scheduler::Task* task = nullptr;
+void LoopDriver::SetScheduling(const scheduler::SchedulingPolicy& policy,
+                               const net::LoopPool& loops) {
+  {
+    MutexLock lock(mu_);
+    policy_ = policy;
+  }
+  loops.ForEachLoop([&policy](net::Loop& loop) {
+    loop.PostFunction([&loop, policy] { LoopState::Of(loop).picker().SetPolicy(policy); });
+  });
+}
+
+// A turn serves one priority, so that its replies are sent and the sockets are polled before a
+// lower one gets the loop. It alternates between that priority's queued batches and its unread
+// sockets.
+bool LoopDriver::RunTurn(net::Loop& loop) {
+  LoopState& state = LoopState::Of(loop);
+  scheduler::PriorityChannel& channel = state.channel();
   const uint64_t start = Ticks::Now();
   SetCurrentLoop(&loop, start);
-  LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
-  for (int i = 0; i < kMaxTasksPerIteration; ++i) {
-    task = channel_->TryPopInline();
-    if (task == nullptr) break;
-    task->Run();
-    if (Ticks::ToNs(start, Ticks::Now()) > kDrainNs) break;
+  const Priority sliced_from = dispatcher_->sliced_from(loop.woke_ns());
+  if (loop.woke_ns() != 0) loop.SliceFrom(sliced_from);
+  state.upcoming_keys().Prefetch(engine_->keyspace());
+  if (scheduler::Task* const task = channel.TryPop(Priority::kCritical)) task->Run();
+
+  const auto waiting = [&] { return channel.waiting() | loop.waiting_priorities(); };
+  if (const scheduler::PrioritySet clients = waiting() & ~SetOf(Priority::kCritical);
+      clients != 0) {
+    const scheduler::Picker::Turn turn = state.picker().Pick(clients);
+    const int64_t limit_ns =
+        turn.promoted || turn.priority >= sliced_from ? scheduler::kSliceNs : kWholeTurnNs;
+    const bool has_sockets = (loop.waiting_priorities() & SetOf(turn.priority)) != 0;
+    const uint64_t begin = Ticks::Now();
+    int64_t spent_ns = 0;
+    for (bool any = true; any && spent_ns < limit_ns;) {
+      any = has_sockets && loop.ReadNext(turn.priority);
+      if (scheduler::Task* const task = channel.TryPop(turn.priority)) {
+        task->Run();
+        any = true;
+      }
+      if (any) spent_ns = static_cast<int64_t>(Ticks::ToNs(begin, Ticks::Now()));
+    }
+    state.picker().Charge(turn, spent_ns, clients);
   }
   engine_->node().Kick(MayBlock::kNo);
   connection::PushQueue::Wake();
   pubsub_->TellChanges();
-  const bool work_left = channel_->total_depth() > channel_->worker_only_depth();
-  // The loop is falling behind, so wake a worker to help.
-  if (task != nullptr && work_left) channel_->WakeWorkers(1);
-  return work_left;
+  return waiting() != 0;
 }
 
 ApplyDispatcher::ApplyDispatcher(raft::Node* node, net::LoopPool* loops,
-                                 scheduler::PriorityChannel* channel)
+                                 scheduler::PriorityChannel* first_loop,
+                                 scheduler::PriorityChannel* workers)
     : node_(node),
       loops_(loops),
-      inline_task_(channel, scheduler::Priority::kCritical, scheduler::Affinity::kAny,
+      inline_task_(first_loop, Priority::kCritical,
                    [this](scheduler::UniqueTask& task) { Apply(task); }),
-      worker_task_(channel, scheduler::Priority::kCritical, scheduler::Affinity::kWorkerOnly,
+      worker_task_(workers, Priority::kCritical,
                    [this](scheduler::UniqueTask& task) { Apply(task); }) {}
 
 void ApplyDispatcher::Schedule(bool fast) {
-  if (fast) {
-    if (inline_task_.Schedule()) loops_->WakeOne();
-  } else {
-    worker_task_.Schedule();
-  }
+  if (fast) inline_task_.Schedule();
+  if (!fast || !loops_->WakeFirst()) worker_task_.Schedule();
 }
 
 void ApplyDispatcher::Apply(scheduler::UniqueTask& task) {

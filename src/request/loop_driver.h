@@ -1,7 +1,10 @@
 // Runs the request path on the net loops, and chooses the thread that applies committed entries.
 #pragma once
 
+#include <memory>
+
 #include "base/clock.h"
+#include "base/mutex.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/scheduler/unique_task.h"
 #include "clients/pubsub/pubsub.h"
@@ -22,33 +25,43 @@ class Engine;
 class LoopDriver {
  public:
   // The collaborators must outlive all calls to this object.
-  LoopDriver(Engine* engine, scheduler::PriorityChannel* channel, Backpressure* backpressure,
+  LoopDriver(Engine* engine, const Dispatcher* dispatcher, Backpressure* backpressure,
              Breaker* breaker, pubsub::Pubsub* pubsub, Clock* clock);
 
   // Prepares a new loop. Call it before the loop's thread starts.
   void SetUp(net::Loop& loop);
+  // Returns the channel of the first loop, which is never removed. It takes the server's own tasks.
+  scheduler::PriorityChannel& first_channel() { return *first_channel_; }
+  // Applies to existing loops and to later ones.
+  void SetScheduling(const scheduler::SchedulingPolicy& policy, const net::LoopPool& loops)
+      KIWI_EXCLUDES(mu_);
 
  private:
-  // Executes queued requests and apply tasks at the end of an iteration, before the loop writes any
-  // output. Returns true if work is left.
-  bool Drain(net::Loop& loop);
+  // Gives one priority a turn at the end of an iteration, before the loop writes any output.
+  // Returns true if work is left.
+  bool RunTurn(net::Loop& loop);
 
   Engine* const engine_;
-  scheduler::PriorityChannel* const channel_;
+  const Dispatcher* const dispatcher_;
   Backpressure* const backpressure_;
   Breaker* const breaker_;
   pubsub::Pubsub* const pubsub_;
   Clock* const clock_;
+  const std::shared_ptr<scheduler::PriorityChannel> first_channel_ =
+      std::make_shared<scheduler::PriorityChannel>();
+  Mutex mu_;
+  bool has_first_ KIWI_GUARDED_BY(mu_) = false;
+  scheduler::SchedulingPolicy policy_ KIWI_GUARDED_BY(mu_);
 };
 
 // Decides whether a net loop or a worker applies committed entries. Thread-safe.
 class ApplyDispatcher {
  public:
   // The collaborators must outlive all calls to this object.
-  ApplyDispatcher(raft::Node* node, net::LoopPool* loops, scheduler::PriorityChannel* channel);
+  ApplyDispatcher(raft::Node* node, net::LoopPool* loops, scheduler::PriorityChannel* first_loop,
+                  scheduler::PriorityChannel* workers);
 
-  // Queues an apply task. If `fast` is set, a net loop may run the task; otherwise only a worker
-  // may.
+  // Queues an apply task. If `fast` is set, the first net loop runs it, and otherwise a worker.
   void Schedule(bool fast);
 
  private:

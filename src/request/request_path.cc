@@ -70,7 +70,8 @@ void AddBackpressureStats(const Backpressure& backpressure, const net::LoopPool&
   AddPauseStats(backpressure.full, "waiting_clients", now_ns,
                 rows.With("cause", "full", "backpressure_"));
   rows.Gauge("backpressure_waiting_requests",
-             {"kiwi_backpressure_requests", "Requests waiting because the channel is full."},
+             {"kiwi_backpressure_requests",
+              "Requests that are queued beyond the capacity of their priority."},
              backpressure.waiting_requests.load());
   LatencySum delayed;
   LatencySum others;
@@ -95,6 +96,14 @@ void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows
   rows.Field("", scheduler::BreakerStateName(level.state));
   rows.Gauge({"kiwi_breaker_state", "State of the circuit breaker: 0 closed, 1 open, 2 half open."},
              static_cast<int>(level.state));
+  for (const Circuit circuit : kCircuits) {
+    const metrics::Rows of_circuit = rows.With("circuit", CircuitName(circuit), "_");
+    of_circuit.Field(CircuitName(circuit), scheduler::BreakerStateName(level.states[circuit]));
+    of_circuit.Gauge(
+        {"kiwi_breaker_circuit_state",
+         "State of the circuit for one wait, log or workers: 0 closed, 1 open, 2 half open."},
+        static_cast<int>(level.states[circuit]));
+  }
   rows.Counter("_opened", {"kiwi_breaker_opened_total", "Times that the circuit breaker opened."},
                level.opened);
   rows.Counter("_refused",
@@ -107,7 +116,7 @@ void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows
         .Counter(kind,
                  {"kiwi_breaker_failures_total",
                   "Requests that the circuit breaker counts as failed: storage error, timeout, "
-                  "missed queue deadline."},
+                  "abandoned by the client."},
                  level.totals.failures[i]);
   }
   rows.Gauge("_window_requests",
@@ -132,9 +141,10 @@ void AddBreakerStats(const BreakerStatus& status, const metrics::Rows& rows) {
   for (size_t i = 0; i < std::min(kTransitionsShown, status.transitions.size()); ++i) {
     const auto& transition = status.transitions[status.transitions.size() - 1 - i];
     std::string text = fmt::format(
-        "ms_ago={},level={},from={},to={},cause={}", status.now_ms - transition.at_ms,
-        scheduler::PriorityName(transition.level), scheduler::BreakerStateName(transition.from),
-        scheduler::BreakerStateName(transition.to), scheduler::BreakerCauseName(transition.cause));
+        "ms_ago={},level={},circuit={},from={},to={},cause={}", status.now_ms - transition.at_ms,
+        scheduler::PriorityName(transition.level), CircuitName(transition.circuit),
+        scheduler::BreakerStateName(transition.from), scheduler::BreakerStateName(transition.to),
+        scheduler::BreakerCauseName(transition.cause));
     if (transition.requests > 0)
       text += fmt::format(",failures={},requests={}", transition.failures, transition.requests);
     rows.Field("breaker_transition_" + std::to_string(i), text);

@@ -285,6 +285,7 @@ std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Reque
 }
 
 Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& target) {
+  if (const std::optional<Step> step = admission_->AdmitToLog(batch)) return *step;
   const MemoryVerdict memory = memory_->Reserve(batch, request);
   if (const std::optional<Step> step = memory.StepFor(batch, /*deny_oom=*/false)) return *step;
   if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target, memory.refused()))

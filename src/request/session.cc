@@ -78,7 +78,8 @@ void Session::OnInput(net::Connection& connection) {
   const int64_t now_ns = SystemClock().MonotonicNs();
   last_active_ms_ = now_ns / 1'000'000;
   if (in_flight_) {
-    if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
+    if (connection.input().size() >= kMaxInputAhead || batch_.paused_since_ns != 0)
+      connection.PauseReading();
     return WatchInFlight();
   }
   Pump(now_ns);
@@ -98,8 +99,18 @@ void Session::OnEndOfInput(net::Connection&) {
   if (!in_flight_) {
     Pump(SystemClock().MonotonicNs());
   } else {
+    OnClientLeft(SystemClock().MonotonicNs(), /*half_closed=*/true);
     WatchInFlight();
   }
+}
+
+// A close and a half-close look the same, so go by time. Input that ends right after the requests
+// is a half-close, and gets its replies. If it ends later, the client has given up.
+void Session::OnClientLeft(int64_t now_ns, bool half_closed) {
+  const bool gave_up =
+      now_ns / 1'000'000 - last_active_ms_ > BreakerWatch::kPatienceNsMin / 1'000'000;
+  if (gave_up && !record_->killed()) home_->watch().OnClientLeft(batch_.watched, now_ns);
+  if (!half_closed || (gave_up && connection_->input().size() == 0)) state_.NoteAbandoned();
 }
 
 void Session::OnClosed(net::Connection& connection, const Status& reason) {
@@ -111,7 +122,7 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   }
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (paused_) LeavePause();
-  if (path_.dispatcher.Withdraw(channel_wait_id_, batch_.priority())) OnWithdrawn(now_ns);
+  if (in_flight_) OnClientLeft(now_ns, /*half_closed=*/false);
   EndUnread(now_ns);
   connection_ = nullptr;
   state_.NoteClosed();
@@ -129,8 +140,7 @@ void Session::DeleteIfDone() {
   if (!state_.closed() || in_flight_) return;
   if (batch_.outcome.deferred.pending() && !path_.dispatcher.draining()) {
     in_flight_ = true;
-    batch_.submission.timed = false;
-    batch_.submission.since_ns = SystemClock().MonotonicNs();
+    batch_.submission = {.since_ns = SystemClock().MonotonicNs()};
     path_.dispatcher.Submit(batch_);
     return;
   }
@@ -161,7 +171,10 @@ void Session::Pump(int64_t now_ns) {
     batch_.Reset();
     state_.TrimReservation();
     tracer_.BeforeParsing();
-    const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests);
+    connection_->SetPriority(state_.priority());
+    const BatchParser::Slices slices = {path_.dispatcher.sliced_from(now_ns),
+                                        std::max(scheduler::kSliceNs, home_->log_wait().ns() / 2)};
+    const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests, slices);
     if (OverInputLimit() || !any) {
       if (state_.input_ended()) {
         connection_->CloseAfterFlush();
@@ -183,19 +196,11 @@ void Session::Pump(int64_t now_ns) {
 }
 
 void Session::BeginPass(int64_t now_ns) {
-  batch_.delayed = false;
   // If the batch has deferred replies pending, this pass only sends them and executes nothing.
-  const bool executes = batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
-  batch_.submission = {
-      .since_ns = now_ns,
-      .timed = (batch_.needs_worker() || tracer_.picked()) && !batch_.outcome.deferred.pending(),
-      .judged = executes && !batch_.requests.own_pace() && !batch_.pass.handover.met &&
-                path_.breaker.enabled()};
-  batch_.outcome.end = BatchEnd::kDone;
-  if (!batch_.submission.judged) return;
-  batch_.watched.since_ns = now_ns;
-  batch_.watched.level = batch_.priority();
-  home_->watch().Begin(batch_.watched);
+  const bool executes = !batch_.outcome.deferred.pending();
+  batch_.submission = {.since_ns = now_ns,
+                       .timed = executes && (batch_.needs_worker() || tracer_.picked())};
+  if (executes) home_->watch().Begin(batch_.watched, batch_.priority(), now_ns);
 }
 
 void Session::Submit(int64_t now_ns, bool again) {
@@ -205,12 +210,10 @@ void Session::Submit(int64_t now_ns, bool again) {
   in_flight_ = true;
   if (batch_.outcome.times.sampled && !again) batch_.outcome.times.submitted = Ticks::Now();
   BeginPass(now_ns);  // Time spent in CLIENT PAUSE does not count toward the pass.
-  const SubmitResult result = path_.dispatcher.Submit(batch_);
-  channel_wait_id_ = result.wait_id;
-  if (result.paused) {
+  if (!path_.dispatcher.Submit(batch_)) {
     paused_ = true;
     record_->SetFlag(connection::ClientRecord::kBlocked, true);
-    home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+    home_->watch().End(batch_.watched, now_ns);
     pause_position_ = home_->Wait(this);
   }
   WatchInFlight();
@@ -234,13 +237,13 @@ void Session::RunOnLoop() {
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (!outcome.deferred.pending()) path_.dispatcher.OnBatchBack();
   in_flight_ = false;
-  channel_wait_id_ = scheduler::kDidNotWait;
   if (batch_.submission.timed && !batch_.submission.refused)
     home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
   if (!batch_.requests.own_pace())
-    home_->CountLatency(now_ns - batch_.submission.since_ns, batch_.delayed);
-  home_->watch().End(batch_.watched,
-                     batch_.submission.refused ? BatchEnd::kProvedNothing : outcome.end, now_ns);
+    home_->CountLatency(now_ns - batch_.submission.since_ns, batch_.submission.delayed);
+  if (const int64_t ns = batch_.watched.waited_ns(Circuit::kLog); ns != 0)
+    home_->log_wait().Add(ns, now_ns);
+  home_->watch().End(batch_.watched, now_ns);
   if (state_.closed() || connection_ == nullptr) {
     DeleteIfDone();
     return;
@@ -308,13 +311,9 @@ void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
 bool Session::StopBlocking() {
   if (!path_.blocked.Withdraw(id())) return false;
   path_.dispatcher.OnBatchBack();
-  OnWithdrawn(SystemClock().MonotonicNs());
-  return true;
-}
-
-void Session::OnWithdrawn(int64_t now_ns) {
   in_flight_ = false;
-  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+  home_->watch().End(batch_.watched, SystemClock().MonotonicNs());
+  return true;
 }
 
 // Unregisters the session from its loop before a move. No batch may be in flight. A CLIENT KILL

@@ -64,7 +64,7 @@ class Session final : public net::Connection::Handler,
   void BeginPass(int64_t now_ns);
   void RunOnLoop() override;
   void LeavePause();
-  void OnWithdrawn(int64_t now_ns);
+  void OnClientLeft(int64_t now_ns, bool half_closed);
   void DeleteIfDone();
 
   // --- moving between loops ---
@@ -116,8 +116,6 @@ class Session final : public net::Connection::Handler,
   bool in_flight_ = false;  // The batch is paused, or not IDLE (batch.h).
   bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
-  // Set if the batch had to wait because its queue in the priority channel was full.
-  scheduler::WaitId channel_wait_id_ = scheduler::kDidNotWait;
   bool move_wanted_ = false;  // The session moves to another loop after the pass.
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.

@@ -155,6 +155,9 @@ class SessionState final : public commands::SessionView {
   bool closing() const { return close_after_reply_ || closed(); }
   // Records that the client has disconnected or shut down its sending side.
   void NoteEndOfInput() { input_ended_ = true; }
+  // Records that nobody will read the replies to the batch in flight, and that no request follows.
+  void NoteAbandoned() { abandoned_ = true; }
+  bool abandoned() const { return abandoned_.load(std::memory_order_relaxed); }
   bool input_ended() const { return input_ended_.load(); }
 
   // --- replies ---
@@ -269,6 +272,7 @@ class SessionState final : public commands::SessionView {
   net::Loop* loop_;
   std::atomic<bool> closed_{false};
   std::atomic<bool> input_ended_{false};
+  std::atomic<bool> abandoned_{false};
 
   int db_ = 0;
   int resp_version_ = 2;

@@ -116,6 +116,7 @@ void Stats::Sums::Subtract(const Sums& other) {
 
 Stats::Stats(int command_count)
     : command_count_(command_count),
+      costs_(command_count),
       blocks_([this] { return std::make_unique<StatsBlock>(command_count_, &tracking_); }) {}
 
 Stats::~Stats() = default;

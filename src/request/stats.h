@@ -23,6 +23,7 @@
 #include "base/mutex.h"
 #include "base/scheduler/priority.h"
 #include "raft/node/proposal.h"
+#include "request/cost_model.h"
 
 namespace kiwi::request {
 
@@ -134,6 +135,9 @@ class StatsBlock {
     metrics::Bump(counters_[static_cast<size_t>(counter)], n);
   }
 
+  uint64_t calls(int command_id) const {
+    return cells_[static_cast<size_t>(command_id)].calls.load(std::memory_order_relaxed);
+  }
   // Counts one executed call.
   void Record(int command_id, uint64_t ns) {
     Cell& cell = cells_[static_cast<size_t>(command_id)];
@@ -187,6 +191,7 @@ class Stats {
 
   StatsBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
   SlotCounters& slots() { return slots_; }
+  CostModel& costs() { return costs_; }
 
   // The ...SinceStart methods ignore resets, so their values never decrease. The other getters
   // count from the last Reset.
@@ -225,6 +230,7 @@ class Stats {
   const int command_count_;
   std::atomic<bool> tracking_{true};
   SlotCounters slots_;
+  CostModel costs_;
   metrics::ThreadBlocks<StatsBlock> blocks_;
 
   static constexpr size_t kRates = 3;

@@ -65,10 +65,10 @@ RunningAt::RunningAt(Priority level) : before_(t_level) { t_level = level; }
 RunningAt::~RunningAt() { t_level = before_; }
 
 void RunMoreUrgent(scheduler::PriorityChannel& channel) {
-  for (int i = 0; i < kTasksBetweenSteps; ++i) {
-    scheduler::Task* const task = channel.TryPopAbove(t_level);
-    if (task == nullptr) return;
-    task->Run();
+  for (int i = 0; i < kTasksBetweenSteps && t_level != Priority::kCritical; ++i) {
+    const auto claimed = channel.Claim(static_cast<Priority>(static_cast<int>(t_level) - 1));
+    if (claimed.task == nullptr) return;
+    channel.Run(claimed);
   }
 }
 

@@ -174,6 +174,7 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
       keyspace::HasForgottenChanges(*keyspace_, node_->applied_index())) {
     return Step::kAwaitRead;
   }
+  if (const std::optional<Step> step = admission_->AdmitToLog(batch)) return *step;
   const bool grows = std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory);
   const MemoryVerdict memory =
       grows ? memory_->Reserve(batch, request) : memory_->ReserveExempt(batch, request);

@@ -49,6 +49,12 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                &engine.applier(), calls, clock);
 }
 
+request::Breaker::Log LogOfBreaker(raft::Node& node) {
+  return {.has_leader = [&node](int64_t now_ns) { return node.driver().HearsLeader(now_ns); },
+          .stalled = [&node] { return node.log_writer().stalled(); },
+          .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); }};
+}
+
 }  // namespace
 
 Components::Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
@@ -75,11 +81,11 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       feed(&engine->keyspace(), &client_settings),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      breaker(options.breaker),
-      loop_driver(engine.get(), &channel, &backpressure, &breaker, &pubsub, clock),
+      breaker(options.breaker, LogOfBreaker(engine->node())),
+      loop_driver(engine.get(), &dispatcher, &backpressure, &breaker, &pubsub, clock),
       loops(Named(options.acceptor.loop, "kiwi-net"),
             [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
-      dispatcher(&channel, &breaker, &loops),
+      dispatcher(&channel, &breaker, &backpressure, &loops),
       blocked(&engine->keyspace(), &engine->node().runtime(), &dispatcher),
       tracking(&invalidations, &blocked),
       keyspace_events(&engine->keyspace(), &pubsub, &feed, &tracking),
@@ -165,7 +171,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   .workers = &workers},
                  &path.recorder, &peer_calls, datadir::PlaceOf(options.engine).log_path,
                  [this](metrics::Report& out) { AddStats(out); }),
-      apply_dispatcher(&engine->node(), &loops, &channel),
+      apply_dispatcher(&engine->node(), &loops, &loop_driver.first_channel(), &channel),
       search(&engine->keyspace(), &path.access, &path.admission, &peer_calls,
              &engine->node().runtime(), engine->disk().path()),
       fault_calls(hooks.faults, &peer_calls, &engine->node(), &users),

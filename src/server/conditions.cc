@@ -111,7 +111,7 @@ std::string DescribeOverload(Components& parts) {
   using scheduler::Priority;
   std::vector<std::string_view> open;
   for (const Priority priority : {Priority::kHigh, Priority::kNormal, Priority::kLow}) {
-    if (parts.breaker.IsOpen(priority)) open.push_back(scheduler::PriorityName(priority));
+    if (parts.breaker.Refuses(priority)) open.push_back(scheduler::PriorityName(priority));
   }
   return If(!open.empty(), fmt::format("the circuit breaker refuses requests of priority {}",
                                        fmt::join(open, ", ")));
@@ -272,9 +272,9 @@ std::string ServerConditions::DescribeStalledThreads() {
   parts_.loops.ForEachLoop(
       [&loop_ms](net::Loop& loop) { loop_ms = std::max(loop_ms, loop.busy_us() / 1000); });
   const scheduler::WorkerPoolStats workers = parts_.workers.stats();
-  const int64_t workers_ms = workers_.Observe(parts_.clock->MonotonicNs() / 1'000'000,
-                                              parts_.channel.worker_only_depth() != 0,
-                                              workers.tasks_run - workers.reserve_tasks);
+  const int64_t workers_ms =
+      workers_.Observe(parts_.clock->MonotonicNs() / 1'000'000, parts_.channel.total_depth() != 0,
+                       workers.tasks_run - workers.reserve_tasks);
   if (loop_ms > kThreadStallMs)
     return fmt::format("a network thread has not served its clients for {} s", loop_ms / 1000);
   return If(workers_ms > kThreadStallMs,

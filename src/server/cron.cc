@@ -19,7 +19,7 @@ constexpr int64_t kMemoryMs = 500;
 
 Cron::Cron(Components* parts)
     : parts_(*parts),
-      loss_mark_task_(&parts->channel, scheduler::Priority::kLow, scheduler::Affinity::kWorkerOnly,
+      loss_mark_task_(&parts->channel, scheduler::Priority::kLow,
                       [this](scheduler::UniqueTask& task) { PersistLossMark(task); }) {}
 
 void Cron::Attach(net::Loop& loop) {

@@ -221,11 +221,10 @@ void BindListeners(Config* config, Components* parts) {
 }
 
 void ApplyDispatchOptions(const request::DispatchOptions& options, Components* parts) {
-  const scheduler::ChannelOptions& channel = options.channel;
-  parts->channel.SetScheduling(channel.weighted, channel.weights);
-  parts->engine->node().proposer().queue().SetScheduling(channel.weighted, channel.weights);
-  for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
-    parts->channel.SetCapacity(static_cast<scheduler::Priority>(level), channel.capacity[level]);
+  parts->channel.SetOptions(options.channel);
+  parts->loop_driver.SetScheduling(options.channel.scheduling, parts->loops);
+  parts->engine->node().proposer().queue().SetScheduling(options.channel.scheduling);
+  parts->dispatcher.SetInlineExecution(options.inline_execution);
   parts->workers.SetReserve(options.reserve_worker);
   parts->workers.SetSubstitutesMax(options.substitutes_max);
   parts->path.admission.RefuseWrites(request::Admission::kReadOnly, options.read_only);

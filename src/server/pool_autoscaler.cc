@@ -88,21 +88,28 @@ void AddResizeStats(const std::deque<scheduler::ResizeRecord>& resizes, int64_t 
   }
 }
 
-void AddChannelStats(const scheduler::PriorityChannel& channel, const metrics::Rows& rows) {
-  const scheduler::ChannelStats totals = channel.stats();
+// Sums up the channels of the workers and of the loops.
+void AddChannelStats(const PoolAutoscaler::Sources& sources, const metrics::Rows& rows) {
   for (size_t i = 0; i < scheduler::kPriorityCount; ++i) {
     const auto priority = static_cast<scheduler::Priority>(i);
+    size_t depth = sources.channel->depth(priority);
+    uint64_t taken = sources.channel->taken(priority);
+    sources.loops->ForEachLoop([&](net::Loop& loop) {
+      depth += request::LoopState::Of(loop).channel().depth(priority);
+      taken += request::LoopState::Of(loop).channel().taken(priority);
+    });
     const std::string name(scheduler::PriorityName(priority));
     const metrics::Rows level = rows.With("priority", name);
-    level.Gauge("queue_" + name, {"kiwi_queue_batches", "Batches waiting in the channel."},
-                channel.depth(priority));
-    level.Counter("requests_" + name, {"kiwi_queue_taken_total", "Batches taken from the channel."},
-                  totals.popped[i]);
-    level.Counter(
-        "refused_" + name,
-        {"kiwi_queue_refused_total",
-         "Batches that had to wait because their priority's part of the channel was full."},
-        totals.refused[i]);
+    level.Gauge("queue_" + name,
+                {"kiwi_queue_batches", "Batches that wait for a loop or a worker."}, depth);
+    level.Counter("requests_" + name,
+                  {"kiwi_queue_taken_total", "Batches that loops and workers have taken."},
+                  taken + sources.backpressure->taken[i]);
+    level.Counter("refused_" + name,
+                  {"kiwi_queue_refused_total",
+                   "Batches that found the workers' queue of their priority full, so that their "
+                   "clients were paused."},
+                  sources.backpressure->full_by_priority[i].load());
   }
 }
 
@@ -177,7 +184,7 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
              decided_.backpressure_pause);
   AddResizeStats(scaler_.network().history(), seen_.now_ms, network);
   AddResizeStats(scaler_.storage().history(), seen_.now_ms, storage);
-  AddChannelStats(*sources_.channel, rows);
+  AddChannelStats(sources_, rows);
 }
 
 void PoolAutoscaler::Run() {
@@ -214,7 +221,7 @@ scheduler::Observation PoolAutoscaler::Observe() {
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
   // Count only the tasks that need a worker, because the net loops run the others.
-  o.storage_queued = sources_.channel->worker_only_depth();
+  o.storage_queued = sources_.channel->total_depth();
   if (keyspace::Tier* const tier = keyspace::Tier::Get())
     o.storage_reads = tier->store().running_reads();
   // Detect a stall, in which tasks are queued but none finishes, because the disk hangs or all

@@ -135,7 +135,6 @@ Status Server::StartComponents() {
   parts_.engine->node().SetListenerCheck([this] {
     return !parts_.blocked.empty() || parts_.pubsub.channels().any() || parts_.tracking.any();
   });
-  parts_.channel.SetLoopWaker([this] { parts_.loops.WakeOne(); });
 
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);

@@ -33,13 +33,19 @@ void BM_PlainQueue(benchmark::State& state) {
 
 void Helped(benchmark::State& state, const ChannelOptions& options, int levels) {
   PriorityChannel channel(options);
+  Picker picker;
+  picker.SetPolicy(options.scheduling);
   Nothing task;
   for (auto _ : state) {
     for (int i = 0; i < kBatch; ++i) {
       const auto level = static_cast<Priority>(levels == 1 ? 2 : 1 + i % levels);
-      benchmark::DoNotOptimize(channel.TryPush(&task, level, Affinity::kAny));
+      channel.Push(&task, level);
     }
-    while (Task* popped = channel.TryPopInline()) popped->Run();
+    while (const PrioritySet waiting = channel.waiting()) {
+      const Picker::Turn turn = picker.Pick(waiting);
+      while (Task* popped = channel.TryPop(turn.priority)) popped->Run();
+      picker.Charge(turn, kSliceNs, waiting);
+    }
   }
   state.SetItemsProcessed(state.iterations() * kBatch);
 }
@@ -48,7 +54,7 @@ void BM_ChannelOneLevel(benchmark::State& state) { Helped(state, {}, 1); }
 void BM_ChannelThreeLevels(benchmark::State& state) { Helped(state, {}, 3); }
 void BM_ChannelWeighted(benchmark::State& state) {
   ChannelOptions options;
-  options.weighted = true;
+  options.scheduling.weighted = true;
   Helped(state, options, 3);
 }
 
@@ -86,16 +92,20 @@ void BM_PlainQueueHandOver(benchmark::State& state) {
 }
 
 void BM_ChannelHandOver(benchmark::State& state) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   Nothing task;
   HandOver(
-      state, [&] { return channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly); },
-      [&] { return channel.TryPopForWorker() != nullptr; });
+      state,
+      [&] {
+        channel.Push(&task, Priority::kNormal);
+        return true;
+      },
+      [&] { return channel.Claim().task != nullptr; });
 }
 
 void BM_PopOfAnEmptyChannel(benchmark::State& state) {
-  PriorityChannel channel{{}};
-  for (auto _ : state) benchmark::DoNotOptimize(channel.TryPopInline());
+  PriorityChannel channel;
+  for (auto _ : state) benchmark::DoNotOptimize(channel.waiting());
 }
 
 BENCHMARK(BM_PlainQueue);

@@ -1,6 +1,7 @@
 #include "base/scheduler/circuit_breaker.h"
 
 #include <algorithm>
+#include <bitset>
 
 namespace kiwi::scheduler {
 namespace {
@@ -15,13 +16,15 @@ std::string_view BreakerStateName(BreakerState state) {
 }
 
 std::string_view FailureKindName(FailureKind kind) {
-  constexpr std::array<std::string_view, kFailureKinds> kNames = {"storage", "timeout", "queue"};
+  constexpr std::array<std::string_view, kFailureKinds> kNames = {"storage", "timeout",
+                                                                  "abandoned"};
   return kNames[static_cast<size_t>(kind)];
 }
 
 std::string_view BreakerCauseName(BreakerCause cause) {
-  constexpr std::array<std::string_view, 6> kNames = {
-      "failures", "level-above", "open-time-over", "probes-passed", "probe-failed", "switched-off"};
+  constexpr std::array<std::string_view, 7> kNames = {
+      "failures",      "stalled",      "level-above", "open-time-over",
+      "probes-passed", "probe-failed", "switched-off"};
   return kNames[static_cast<size_t>(cause)];
 }
 
@@ -40,6 +43,24 @@ BreakerCounts CircuitBreaker::Sum(size_t level, int64_t first_bucket) const {
   for (const Bucket& bucket : levels_[level].window) {
     if (bucket.number >= first) sum.Add(bucket.counts);
   }
+  return sum;
+}
+
+BreakerCounts CircuitBreaker::Evidence(size_t first, size_t level) const {
+  constexpr auto kAbandoned = static_cast<size_t>(FailureKind::kAbandoned);
+  constexpr size_t kAbandonedBucketsMin = 3;
+  const int64_t first_bucket = std::max(levels_[level].count_from, BucketNumber() - kBuckets + 1);
+  BreakerCounts sum;
+  std::bitset<kBuckets> abandoned_in;
+  for (size_t l = first; l <= level; ++l) {
+    sum.Add(Sum(l, first_bucket));
+    for (size_t i = 0; i < kBuckets; ++i) {
+      const Bucket& bucket = levels_[l].window[i];
+      if (bucket.number >= first_bucket && bucket.counts.failures[kAbandoned] != 0)
+        abandoned_in.set(i);
+    }
+  }
+  if (abandoned_in.count() < kAbandonedBucketsMin) sum.failures[kAbandoned] = 0;
   return sum;
 }
 
@@ -105,16 +126,15 @@ void CircuitBreaker::Evaluate() {
   for (size_t l = kPriorityCount; --l >= kHighest;) {
     const Level& level = levels_[l];
     if (level.state != BreakerState::kClosed) continue;
-    const BreakerCounts own = Sum(l, level.count_from);
+    const BreakerCounts own = Evidence(l, l);
     if (ExceedsThreshold(own)) Open(l, BreakerCause::kFailures, own);
   }
   // Now test each level's counts combined with those of the higher levels. Include the higher
   // levels' successes; otherwise a few failures on a busy level would open an idle level below it.
   for (size_t l = kPriorityCount; --l > kHighest;) {
-    BreakerCounts sum;
     for (size_t above = l; above >= kHighest && levels_[l].state == BreakerState::kClosed;
          --above) {
-      sum.Add(Sum(above, levels_[l].count_from));
+      const BreakerCounts sum = Evidence(above, l);
       if (ExceedsThreshold(sum)) Open(l, BreakerCause::kFailures, sum);
     }
   }
@@ -143,6 +163,11 @@ void CircuitBreaker::Change(size_t l, BreakerState to, BreakerCause cause,
   if (transitions_.size() > kHistory) transitions_.pop_front();
   ++transition_count_;
   level.state = to;
+}
+
+void CircuitBreaker::HoldOpen(int64_t now_ms) {
+  now_ms_ = std::max(now_ms_, now_ms);
+  if (options_.enabled) Open(kHighest, BreakerCause::kHeld, {});
 }
 
 void CircuitBreaker::SetOptions(const BreakerOptions& options, int64_t now_ms) {

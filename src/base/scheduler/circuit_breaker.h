@@ -3,9 +3,10 @@
 //
 // Each level is closed (accepts requests), open (refuses them) or half-open, and counts its
 // requests in a sliding window. It opens when at least min_failures requests have failed, and these
-// are at least failure_percent of all requests. This test is applied to the level's own counts, and
-// also to the combined counts of the level and the levels above it. Opening a level also opens all
-// lower ones. Critical never opens.
+// are at least failure_percent of all requests. Abandoned requests count only if they are spread
+// over three tenths of the window, so that one killed client process opens nothing. This test is
+// applied to the level's own counts, and also to the combined counts of the level and the levels
+// above it. Opening a level also opens all lower ones. Critical never opens.
 //
 // After open_ms, a level becomes half-open and admits probe_count requests as probes. If all of
 // them succeed, it closes and starts a new window. If one fails, it opens again.
@@ -22,10 +23,10 @@ namespace kiwi::scheduler {
 
 struct BreakerOptions {
   bool enabled = true;  // If false, every level stays closed.
-  int64_t window_ms = 10'000;
-  uint64_t min_failures = 50;
+  int64_t window_ms = 1000;
+  uint64_t min_failures = 10;
   uint64_t failure_percent = 50;
-  int64_t open_ms = 5'000;
+  int64_t open_ms = 500;
   uint64_t probe_count = 5;
 };
 
@@ -33,9 +34,9 @@ enum class BreakerState : uint8_t { kClosed, kOpen, kHalfOpen };
 std::string_view BreakerStateName(BreakerState state);
 
 enum class FailureKind : uint8_t {
-  kStorage,  // The log could not store the write.
-  kTimeout,  // The request got no reply in time.
-  kQueue,    // The request was not executed in time.
+  kStorage,    // The log could not store the write.
+  kTimeout,    // The request has waited for longer than the timeout of its priority.
+  kAbandoned,  // The client gave up waiting, and closed its connection.
 };
 inline constexpr size_t kFailureKinds = 3;
 std::string_view FailureKindName(FailureKind kind);
@@ -53,6 +54,7 @@ struct BreakerCounts {
 
 enum class BreakerCause : uint8_t {
   kFailures,      // closed to open: too many failures in the window
+  kHeld,          // to open: see CircuitBreaker::HoldOpen
   kLevelAbove,    // to open: a level above has opened
   kOpenTimeOver,  // open to half-open
   kProbesPassed,  // half-open to closed
@@ -87,6 +89,7 @@ class CircuitBreaker {
     kProvedNothing,  // Inconclusive; another request may be admitted as a probe instead.
   };
 
+  CircuitBreaker() = default;
   explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
 
   // Decides whether a request may run. Pass `may_probe` only if the caller will report its result
@@ -99,6 +102,8 @@ class CircuitBreaker {
   // Opens levels that have too many failures, and makes levels half-open once open_ms has passed.
   // Call it a few times per second.
   void Tick(int64_t now_ms);
+  // Opens all levels for another open_ms, because the resource is known to be stalled.
+  void HoldOpen(int64_t now_ms);
   // Changing window_ms resets the counts in the window.
   void SetOptions(const BreakerOptions& options, int64_t now_ms);
 
@@ -137,6 +142,8 @@ class CircuitBreaker {
   static size_t Index(Priority level) { return static_cast<size_t>(level); }
   int64_t BucketNumber() const;
   BreakerCounts Sum(size_t level, int64_t first_bucket) const;
+  // Sums up the levels from `first` down to `level`, as far as they count toward opening `level`.
+  BreakerCounts Evidence(size_t first, size_t level) const;
   bool ExceedsThreshold(const BreakerCounts& counts) const;
   void Evaluate();
   void Open(size_t level, BreakerCause cause, const BreakerCounts& window);

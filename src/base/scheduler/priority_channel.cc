@@ -1,207 +1,190 @@
 #include "base/scheduler/priority_channel.h"
 
-#include <algorithm>
-#include <utility>
+#include <concurrentqueue.h>
 
-#include "base/scheduler/channel_impl.h"
-#include "base/scheduler/smooth_weights.h"
+#include <algorithm>
+#include <atomic>
+#include <functional>
+#include <utility>
+#include <vector>
+
+#include "base/check.h"
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/scheduler/sleep_gate.h"
+#include "base/thread.h"
 
 namespace kiwi::scheduler {
 namespace {
 
-constexpr auto kCriticalLevel = static_cast<size_t>(Priority::kCritical);
+// True while the thread runs a Low task, which counts toward ChannelOptions::low_running_max.
+thread_local bool t_runs_low = false;
 
-// Per-thread scheduling state: which level, and which Affinity within a level, the thread serves
-// next.
-struct Turns {
-  SmoothWeights<kPriorityCount> levels;
-  std::array<bool, kPriorityCount> worker_lane_first = {};
+// The tasks of one priority. concurrentqueue gives each producing thread its own sub-queue, and
+// keeps only the order within those. So a task takes a ticket, and consumers sort by that.
+class TaskQueue {
+ public:
+  void Push(Task* task) {
+    const uint64_t ticket = tickets_.fetch_add(1, std::memory_order_seq_cst);
+    KIWI_CHECK(queue_.enqueue({ticket, task}), "out of memory");
+  }
+
+  // Calls must not overlap. A ticket below the reading of the counter is safe to take: any push
+  // that had ended before it was issued is in the heap, which was filled after the reading.
+  Task* TryPop() {
+    while (heap_.empty() || heap_.front().first >= reading_) {
+      reading_ = tickets_.load(std::memory_order_seq_cst);
+      for (Entry entry; queue_.try_dequeue(entry);) {
+        heap_.push_back(entry);
+        std::ranges::push_heap(heap_, std::greater<>());
+      }
+      if (heap_.empty()) return nullptr;
+    }
+    std::ranges::pop_heap(heap_, std::greater<>());
+    Task* const task = heap_.back().second;
+    heap_.pop_back();
+    taken_.store(taken_.load(std::memory_order_relaxed) + 1, std::memory_order_release);
+    return task;
+  }
+
+  uint64_t taken() const { return taken_.load(std::memory_order_acquire); }
+  size_t depth() const {
+    const uint64_t out = taken();
+    return tickets_.load(std::memory_order_seq_cst) - out;
+  }
+
+ private:
+  using Entry = std::pair<uint64_t, Task*>;
+
+  moodycamel::ConcurrentQueue<Entry> queue_;
+  alignas(64) std::atomic<uint64_t> tickets_{0};
+  alignas(64) std::atomic<uint64_t> taken_{0};
+  uint64_t reading_ = 0;
+  std::vector<Entry> heap_;
 };
-
-thread_local Turns turns;
 
 }  // namespace
 
 struct PriorityChannel::Impl {
+  TaskQueue& of(Priority priority) { return levels[static_cast<size_t>(priority)]; }
+
   std::array<TaskQueue, kPriorityCount> levels;
-  std::array<std::atomic<int>, kPriorityCount> level_weights{};
-  std::atomic<bool> weighted{false};
-  std::function<void()> wake_loop;
+  std::array<std::atomic<size_t>, kPriorityCount> capacity{};
+  std::atomic<int> low_running{0};
+  std::atomic<int> low_running_max{1};
+  std::atomic<bool> has_workers{false};  // Spares a net loop's channel the wake-ups.
   SleepGate gate;
   SleepGate reserve_gate;
+  Mutex mu;  // Only consumers take it.
+  Picker picker KIWI_GUARDED_BY(mu);
 
-  void WakeForLevel(size_t level, int workers) {
-    // If no worker is asleep, all workers may stay busy for a long time, so wake the reserve worker
-    // for an urgent task. Otherwise, the worker that wakes up either takes this task or wakes the
-    // reserve worker itself (see TryPopForWorker).
-    if (IsUrgent(level) && gate.waiting() == 0) reserve_gate.Wake(1);
-    gate.Wake(workers);
-  }
-
-  // Moves waiting tasks into the level, and wakes threads to run them. If the caller is a net loop,
-  // no loop is woken, because the caller will pop the fast tasks itself.
-  void Admit(size_t level, bool on_loop) {
-    const TaskQueue::Admitted admitted = levels[level].Admit();
-    if (admitted.worker_only > 0) WakeForLevel(level, admitted.worker_only);
-    if (admitted.fast > 0 && !on_loop && wake_loop) wake_loop();
-  }
-
-  Task* PopLane(size_t level, Affinity affinity, bool on_loop = false) {
-    const TaskQueue::Popped popped = levels[level].TryPop(affinity);
-    if (popped.moved > 0) WakeForLevel(level, popped.moved);
-    if (popped.task != nullptr) Admit(level, on_loop);
-    return popped.task;
-  }
-
-  // Pops a task of the level. Workers alternate between fast and worker-only tasks, so that neither
-  // kind starves.
-  Task* PopLevel(size_t level, bool on_loop) {
-    if (on_loop) return PopLane(level, Affinity::kAny, on_loop);
-    bool& worker_lane_first = turns.worker_lane_first[level];
-    Task* task = PopLane(level, worker_lane_first ? Affinity::kWorkerOnly : Affinity::kAny);
-    if (task == nullptr) {
-      task = PopLane(level, worker_lane_first ? Affinity::kAny : Affinity::kWorkerOnly);
-    }
-    if (task != nullptr) worker_lane_first = !worker_lane_first;
-    return task;
-  }
-
-  // Returns true if the reserve worker serves the level. With weighted scheduling it serves only
-  // Critical, because High would otherwise get more than its share.
-  bool IsUrgent(size_t level) const {
-    const Priority least =
-        weighted.load(std::memory_order_relaxed) ? Priority::kCritical : Priority::kHigh;
-    return level <= static_cast<size_t>(least);
-  }
-
-  Task* PopUrgent() {
-    for (size_t l = 0; IsUrgent(l); ++l) {
-      if (Task* task = PopLane(l, Affinity::kWorkerOnly)) return task;
-    }
-    return nullptr;
-  }
-
-  bool UrgentWaits() const {
-    for (size_t l = 0; IsUrgent(l); ++l) {
-      if (levels[l].depth(Affinity::kWorkerOnly) > 0) return true;
-    }
-    return false;
-  }
-
-  Task* Pop(bool on_loop) {
-    if (Task* task = PopLevel(kCriticalLevel, on_loop)) return task;
-    if (weighted.load(std::memory_order_relaxed)) {
-      std::array<int, kPriorityCount> weights{};
-      for (size_t l = 1; l < kPriorityCount; ++l) {
-        weights[l] = level_weights[l].load(std::memory_order_relaxed);
-      }
-      const size_t level = turns.levels.Pick(weights, [&](size_t l) {
-        return (on_loop ? levels[l].depth(Affinity::kAny) : levels[l].depth()) > 0;
-      });
-      if (level != kPriorityCount) {
-        if (Task* task = PopLevel(level, on_loop)) return task;
-      }
-    }
-    for (size_t l = 1; l < kPriorityCount; ++l) {
-      if (Task* task = PopLevel(l, on_loop)) return task;
-    }
-    return nullptr;
-  }
-
-  size_t WorkerOnlyDepth() const {
-    size_t n = 0;
-    for (const TaskQueue& level : levels) n += level.depth(Affinity::kWorkerOnly);
-    return n;
+  PrioritySet Claimable(PrioritySet waiting) const {
+    return low_running < low_running_max ? waiting : waiting & ~SetOf(Priority::kLow);
   }
 };
 
 PriorityChannel::PriorityChannel(const ChannelOptions& options) : impl_(std::make_unique<Impl>()) {
-  for (size_t l = 0; l < kPriorityCount; ++l) {
-    SetCapacity(static_cast<Priority>(l), options.capacity[l]);
-  }
-  SetScheduling(options.weighted, options.weights);
+  SetOptions(options);
 }
 
 PriorityChannel::~PriorityChannel() = default;
 
-bool PriorityChannel::TryPush(Task* task, Priority priority, Affinity affinity) {
-  const auto l = static_cast<size_t>(priority);
-  if (!impl_->levels[l].TryPush(task, affinity)) return false;
-  if (affinity == Affinity::kWorkerOnly) impl_->WakeForLevel(l, 1);
-  return true;
+void PriorityChannel::Push(Task* task, Priority priority) {
+  impl_->of(priority).Push(task);
+  if (!impl_->has_workers.load(std::memory_order_seq_cst)) return;
+  // If no worker is asleep, all may stay busy for a long time. Otherwise the one that wakes up
+  // either takes this task or wakes the reserve worker itself.
+  if (priority <= kUrgent && impl_->gate.waiting() == 0) WakeReserve();
+  if (impl_->Claimable(SetOf(priority)) != 0) WakeWorkers(1);
 }
 
-bool PriorityChannel::TryPushBehindFast(Task* task, Priority priority) {
-  return impl_->levels[static_cast<size_t>(priority)].TryPushBehindFast(task);
+bool PriorityChannel::full(Priority priority) const {
+  return depth(priority) >=
+         impl_->capacity[static_cast<size_t>(priority)].load(std::memory_order_relaxed);
 }
 
-WaitId PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
-  if (TryPush(task, priority, affinity)) [[likely]]
-    return kDidNotWait;
-  const auto l = static_cast<size_t>(priority);
-  const WaitId wait_id = impl_->levels[l].Wait(task, affinity);
-  impl_->Admit(l, /*on_loop=*/false);
-  return wait_id;
+PrioritySet PriorityChannel::waiting() const {
+  PrioritySet set = 0;
+  for (size_t level = 0; level < kPriorityCount; ++level)
+    set |= impl_->levels[level].depth() != 0 ? 1U << level : 0;
+  return set;
 }
 
-bool PriorityChannel::Withdraw(WaitId wait_id, Priority priority) {
-  return impl_->levels[static_cast<size_t>(priority)].Withdraw(wait_id);
+Task* PriorityChannel::TryPop(Priority priority) {
+  return depth(priority) == 0 ? nullptr : impl_->of(priority).TryPop();
 }
 
-Task* PriorityChannel::TryPopForWorker() {
-  Task* const task = impl_->Pop(/*on_loop=*/false);
-  // Wake the reserve worker if an urgent task is still queued. This thread may have consumed the
-  // wake-up that was meant for that task, and `task` may run for a long time.
-  if (task != nullptr && impl_->UrgentWaits()) impl_->reserve_gate.Wake(1);
-  return task;
-}
-
-Task* PriorityChannel::TryPopUrgent() { return impl_->PopUrgent(); }
-Task* PriorityChannel::TryPopInline() { return impl_->Pop(/*on_loop=*/true); }
-
-Task* PriorityChannel::TryPopAbove(Priority level) {
-  // With weighted scheduling, only Critical preempts: the other levels already get their shares.
-  const size_t end = impl_->weighted.load(std::memory_order_relaxed)
-                         ? std::min<size_t>(static_cast<size_t>(level), 1)
-                         : static_cast<size_t>(level);
-  for (size_t l = 0; l < end; ++l) {
-    if (Task* task = impl_->PopLevel(l, /*on_loop=*/false)) return task;
+PriorityChannel::Claimed PriorityChannel::Claim(Priority lowest) {
+  if ((waiting() & DownTo(lowest)) == 0) return {};
+  Claimed claimed;
+  {
+    MutexLock lock(impl_->mu);
+    const PrioritySet claimable = impl_->Claimable(waiting() & DownTo(lowest));
+    if (claimable == 0) return {};
+    claimed.turn = impl_->picker.Pick(claimable);
+    claimed.task = impl_->of(claimed.turn.priority).TryPop();
+    if (claimed.task == nullptr) {
+      impl_->picker.Charge(claimed.turn, 0, claimable);
+      return {};
+    }
+    if (claimed.turn.priority == Priority::kLow) ++impl_->low_running;
   }
-  return nullptr;
+  // This thread may have consumed the wake-up for an urgent task, and may now run for a long time.
+  if ((waiting() & DownTo(kUrgent)) != 0) WakeReserve();
+  return claimed;
 }
 
-void PriorityChannel::SetLoopWaker(std::function<void()> wake) {
-  impl_->wake_loop = std::move(wake);
+void PriorityChannel::Run(const Claimed& claimed) {
+  const bool low = claimed.turn.priority == Priority::kLow;
+  const uint64_t begin = Ticks::Now();
+  t_runs_low |= low;
+  claimed.task->Run();
+  if (low) {
+    t_runs_low = false;
+    --impl_->low_running;
+    // This thread may be given another priority next.
+    if ((waiting() & SetOf(Priority::kLow)) != 0 && waiting() != SetOf(Priority::kLow))
+      WakeWorkers(1);
+  }
+  const auto ns = static_cast<int64_t>(Ticks::ToNs(begin, Ticks::Now()));
+  MutexLock lock(impl_->mu);
+  impl_->picker.Charge(claimed.turn, ns, waiting());
+}
+
+void PriorityChannel::BeginLongWait() {
+  if (!t_runs_low) return;
+  --impl_->low_running;
+  WakeWorkers(1);
+}
+
+void PriorityChannel::EndLongWait() {
+  if (t_runs_low) ++impl_->low_running;
 }
 
 void PriorityChannel::WaitForWork(int timeout_ms) {
-  impl_->gate.Sleep(timeout_ms, [this] { return impl_->WorkerOnlyDepth() > 0; });
+  impl_->has_workers = true;
+  impl_->gate.Sleep(timeout_ms, [this] { return impl_->Claimable(waiting()) != 0; });
 }
 
 void PriorityChannel::WaitForUrgentWork(int timeout_ms) {
-  impl_->reserve_gate.Sleep(timeout_ms, [this] { return impl_->UrgentWaits(); });
+  impl_->has_workers = true;
+  impl_->reserve_gate.Sleep(timeout_ms, [this] { return (waiting() & DownTo(kUrgent)) != 0; });
 }
 
 void PriorityChannel::WakeWorkers(int n) { impl_->gate.Wake(n); }
 void PriorityChannel::WakeReserve() { impl_->reserve_gate.Wake(1); }
 
-void PriorityChannel::SetScheduling(bool weighted, const std::array<int, kPriorityCount>& weights) {
-  for (size_t l = 0; l < kPriorityCount; ++l) impl_->level_weights[l] = weights[l];
-  impl_->weighted = weighted;
+void PriorityChannel::SetOptions(const ChannelOptions& options) {
+  static const auto cores = static_cast<int>(CoreCount());
+  for (size_t level = 0; level < kPriorityCount; ++level)
+    impl_->capacity[level] = options.capacity[level];
+  impl_->low_running_max =
+      options.low_running_max != 0 ? options.low_running_max : std::max(1, cores - 1);
+  MutexLock lock(impl_->mu);
+  impl_->picker.SetPolicy(options.scheduling);
 }
 
-void PriorityChannel::SetCapacity(Priority priority, size_t tasks) {
-  const auto l = static_cast<size_t>(priority);
-  if (l == kCriticalLevel) return;
-  impl_->levels[l].SetCapacity(tasks);
-  impl_->Admit(l, /*on_loop=*/false);
-}
-
-size_t PriorityChannel::depth(Priority priority) const {
-  return impl_->levels[static_cast<size_t>(priority)].depth();
-}
-
-size_t PriorityChannel::worker_only_depth() const { return impl_->WorkerOnlyDepth(); }
+size_t PriorityChannel::depth(Priority priority) const { return impl_->of(priority).depth(); }
 
 size_t PriorityChannel::total_depth() const {
   size_t n = 0;
@@ -209,14 +192,6 @@ size_t PriorityChannel::total_depth() const {
   return n;
 }
 
-ChannelStats PriorityChannel::stats() const {
-  ChannelStats s;
-  for (size_t l = 0; l < kPriorityCount; ++l) {
-    s.popped[l] = impl_->levels[l].popped();
-    s.pushed[l] = impl_->levels[l].pushed();
-    s.refused[l] = impl_->levels[l].refused();
-  }
-  return s;
-}
+uint64_t PriorityChannel::taken(Priority priority) const { return impl_->of(priority).taken(); }
 
 }  // namespace kiwi::scheduler

@@ -4,13 +4,13 @@
 
 namespace kiwi::scheduler {
 
-UniqueTask::UniqueTask(PriorityChannel* channel, Priority priority, Affinity affinity,
+UniqueTask::UniqueTask(PriorityChannel* channel, Priority priority,
                        std::function<void(UniqueTask&)> body)
-    : channel_(channel), priority_(priority), affinity_(affinity), body_(std::move(body)) {}
+    : channel_(channel), priority_(priority), body_(std::move(body)) {}
 
 bool UniqueTask::Schedule() {
   if (scheduled_.exchange(true)) return false;
-  channel_->Push(this, priority_, affinity_);
+  channel_->Push(this, priority_);
   return true;
 }
 

@@ -13,8 +13,7 @@ namespace kiwi::scheduler {
 class UniqueTask final : public Task {
  public:
   // `channel` must outlive all calls to this object.
-  UniqueTask(PriorityChannel* channel, Priority priority, Affinity affinity,
-             std::function<void(UniqueTask&)> body);
+  UniqueTask(PriorityChannel* channel, Priority priority, std::function<void(UniqueTask&)> body);
 
   // Queues the task and returns true. Returns false if the task has not been rearmed since it was
   // last queued.
@@ -27,7 +26,6 @@ class UniqueTask final : public Task {
  private:
   PriorityChannel* const channel_;
   const Priority priority_;
-  const Affinity affinity_;
   const std::function<void(UniqueTask&)> body_;
   std::atomic<bool> scheduled_{false};
 };

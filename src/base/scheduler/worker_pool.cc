@@ -27,9 +27,9 @@ struct alignas(64) Worker {
   std::thread thread;
 };
 
-void RunTask(Worker* self, Task* task) {
+void RunTask(Worker* self, PriorityChannel* channel, const PriorityChannel::Claimed& claimed) {
   self->busy.store(true, std::memory_order_relaxed);
-  task->Run();
+  channel->Run(claimed);
   self->busy.store(false, std::memory_order_relaxed);
   self->tasks.store(self->tasks.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
 }
@@ -81,8 +81,8 @@ void WorkerPool::Impl::Work(Worker* self) {
   current = this;
   uint64_t released = Ticks::Now();
   while (!ShouldLeave(self)) {
-    Task* task = channel->TryPopForWorker();
-    if (task == nullptr) {
+    const PriorityChannel::Claimed claimed = channel->Claim();
+    if (claimed.task == nullptr) {
       if (const uint64_t now = Ticks::Now(); Ticks::ToNs(released, now) > kThreadCacheNs) {
         released = now;
         ReleaseThreadCache();
@@ -90,7 +90,7 @@ void WorkerPool::Impl::Work(Worker* self) {
       channel->WaitForWork(kIdlePollMs);
       continue;
     }
-    RunTask(self, task);
+    RunTask(self, channel, claimed);
   }
   // This thread may have consumed a wake-up that was meant for a task, so pass it on.
   channel->WakeWorkers(1);
@@ -99,12 +99,12 @@ void WorkerPool::Impl::Work(Worker* self) {
 void WorkerPool::Impl::WorkInReserve(Worker* self) {
   current = this;
   while (!ReserveShouldLeave(self)) {
-    Task* task = channel->TryPopUrgent();
-    if (task == nullptr) {
+    const PriorityChannel::Claimed claimed = channel->Claim(PriorityChannel::kUrgent);
+    if (claimed.task == nullptr) {
       channel->WaitForUrgentWork(kIdlePollMs);
       continue;
     }
-    RunTask(self, task);
+    RunTask(self, channel, claimed);
   }
 }
 
@@ -170,11 +170,13 @@ void WorkerPool::Impl::DropSubstitute() {
 WorkerPool::LongWait::LongWait() {
   if (Impl::current == nullptr || Impl::has_substitute) return;
   added_ = Impl::has_substitute = Impl::current->AddSubstitute();
+  if (added_) Impl::current->channel->BeginLongWait();
 }
 
 WorkerPool::LongWait::~LongWait() {
   if (!added_) return;
   Impl::has_substitute = false;
+  Impl::current->channel->EndLongWait();
   Impl::current->DropSubstitute();
 }
 

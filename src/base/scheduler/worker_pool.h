@@ -1,6 +1,6 @@
 // The storage pool: the worker threads that run tasks from the priority channel. The pool can be
-// resized while it is running. An optional reserve worker takes only Critical and High tasks
-// (TryPopUrgent), so that those tasks never have to wait for a busy worker.
+// resized while it is running. An optional reserve worker takes only Critical and High tasks,
+// so that those tasks never have to wait for a busy worker.
 #pragma once
 
 #include <atomic>

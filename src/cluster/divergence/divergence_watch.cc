@@ -47,7 +47,7 @@ DivergenceWatch::DivergenceWatch(const LocalNode& own, request::Admission* admis
     : own_(own),
       admission_(admission),
       clients_(clients),
-      persist_task_(channel, scheduler::Priority::kHigh, scheduler::Affinity::kWorkerOnly,
+      persist_task_(channel, scheduler::Priority::kHigh,
                     [this](scheduler::UniqueTask& task) { Persist(task); }),
       judge_(own.node().id()),
       leader_seen_ms_(own.clock->MonotonicNs() / kNsPerMs) {}

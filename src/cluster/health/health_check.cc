@@ -303,7 +303,7 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   const int64_t sync_ms = node.log_writer().sync_age_ns() / kNsPerMs;
   list_.Check(
       kDiskStalled,
-      If(sync_ms > kStallMs * 2 / 3,
+      If(node.log_writer().stalled(),
          fmt::format("the disk of the Raft log has not finished a write for {} ms", sync_ms)));
   list_.Check(kCheckpointFailed, If(!status.checkpoint_ok, "the last checkpoint has failed"));
   list_.Check(kRepairing,

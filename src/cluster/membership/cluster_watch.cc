@@ -145,7 +145,6 @@ void ClusterWatch::DisconnectMisinformed(bool leader_changed_here) {
 void IsolationWatch::Tick() {
   const int64_t now_ns = clock_->MonotonicNs();
   const bool leaderless = node_->leader() == raft::kNoNode;
-  if (leaderless) breaker_->NoteLeaderless(now_ns);
   if (!leaderless && !health_->stalled()) connected_ns_ = now_ns;
   if (now_ns - connected_ns_ < node_->options().isolated_after_ns()) return;
   connected_ns_ = now_ns;

@@ -14,7 +14,6 @@
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 #include "cluster/membership/roster.h"
-#include "request/breaker.h"
 #include "request/dispatcher.h"
 
 namespace kiwi::request {
@@ -93,16 +92,15 @@ class ClusterWatch {
 // an error. On such a node, they would miss messages and jobs, and serve stale caches forever.
 // Once disconnected, they drop their caches and look for another node.
 //
-// This class also tells the circuit breaker whenever there is no leader. It is not thread-safe.
+// The class is not thread-safe.
 class IsolationWatch {
  public:
   // The collaborators must outlive every call.
   IsolationWatch(const raft::Node* node, const HealthCheck* health,
-                 connection::ClientRegistry* clients, request::Breaker* breaker, Clock* clock)
+                 connection::ClientRegistry* clients, Clock* clock)
       : node_(node),
         health_(health),
         clients_(clients),
-        breaker_(breaker),
         clock_(clock),
         connected_ns_(clock->MonotonicNs()) {}
 
@@ -113,7 +111,6 @@ class IsolationWatch {
   const raft::Node* const node_;
   const HealthCheck* const health_;
   connection::ClientRegistry* const clients_;
-  request::Breaker* const breaker_;
   Clock* const clock_;
   int64_t connected_ns_;  // When the node last knew a leader, or last disconnected clients.
 };

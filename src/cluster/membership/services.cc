@@ -109,7 +109,7 @@ Services::Services(const Dependencies& in)
       admin(in.local, &health, &identity, in.request_restart),
       cluster_watch(&roster, &in.path->dispatcher, &in.path->admission, &in.path->pubsub,
                     in.clients, in.sentinel, in.feed, &identity, in.local),
-      isolation_watch(&in.local.node(), &health, in.clients, &in.path->breaker, in.local.clock),
+      isolation_watch(&in.local.node(), &health, in.clients, in.local.clock),
       divergence_watch(in.local, &in.path->admission, in.clients, in.channel) {}
 
 void Services::AddStats(metrics::Report& out) {

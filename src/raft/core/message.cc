@@ -17,7 +17,7 @@ constexpr char kMessageVersion = 1;
 constexpr char kConfChangeVersion = 1;
 
 constexpr uint8_t kFlagSnapshot = 4;
-constexpr uint8_t kFlagsKnown = 127;
+constexpr uint8_t kFlagApplyLag = 128;
 constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {
     {1, &Message::reject},     {2, &Message::force},           {8, &Message::in_every_quorum},
     {16, &Message::vote_lost}, {32, &Message::wants_snapshot}, {64, &Message::awaits_commit}};
@@ -110,6 +110,7 @@ void EncodeMessage(const Message& m, std::string* out) {
   out->push_back(kMessageVersion);
   out->push_back(static_cast<char>(m.type));
   uint8_t flags = has_snapshot ? kFlagSnapshot : 0;
+  if (m.apply_lag_ms != 0) flags |= kFlagApplyLag;
   for (const auto& [bit, field] : kMessageFlags) {
     if (m.*field) flags |= bit;
   }
@@ -120,6 +121,7 @@ void EncodeMessage(const Message& m, std::string* out) {
   }
   if (m.type == MessageType::kVoteResponse) PutVarint(out, m.clock_us);
   if (NamesCompacted(m.type)) PutVarint(out, m.compacted);
+  if (m.apply_lag_ms != 0) PutFixed(out, m.apply_lag_ms);
   if (has_snapshot) Put(out, m.snapshot);
   PutVarint(out, m.entries.size());
   for (const Entry& e : m.entries) PutEntryBody(e, out);
@@ -134,8 +136,7 @@ Result<Message> DecodeMessage(std::string_view bytes) {
   uint8_t type = 0;
   uint8_t flags = 0;
   if (!GetFixed(&in, &type) || type < static_cast<uint8_t>(MessageType::kAppend) ||
-      type > static_cast<uint8_t>(kLastMessageType) || !GetFixed(&in, &flags) ||
-      (flags & ~kFlagsKnown) != 0) {
+      type > static_cast<uint8_t>(kLastMessageType) || !GetFixed(&in, &flags)) {
     return Corrupt(kWhat);
   }
   m.type = static_cast<MessageType>(type);
@@ -148,6 +149,8 @@ Result<Message> DecodeMessage(std::string_view bytes) {
       (!GetVarint(&in, &m.clock_us) || m.clock_us > kClockUsMax))
     return Corrupt(kWhat);
   if (NamesCompacted(m.type) && !GetVarint(&in, &m.compacted)) return Corrupt(kWhat);
+  if ((flags & kFlagApplyLag) != 0 && (!GetFixed(&in, &m.apply_lag_ms) || m.apply_lag_ms == 0))
+    return Corrupt(kWhat);
   if ((flags & kFlagSnapshot) != 0 && !Get(&in, &m.snapshot)) return Corrupt(kWhat);
   uint64_t count = 0;
   if (!GetVarint(&in, &count) || count > in.size() / kEntryBytesMin) return Corrupt(kWhat);

@@ -33,6 +33,9 @@ enum class MessageType : uint8_t {
   kReceipt,   // A lease holder has the log up to `index`, but not durably yet (read_lease.cc).
 };
 inline constexpr MessageType kLastMessageType = MessageType::kReceipt;
+// From this level on, followers report their apply lag, and the cost of the writes that they
+// forward.
+inline constexpr uint64_t kFlowFeatureLevel = 4;
 
 struct Message {
   MessageType type = MessageType::kHeartbeat;
@@ -74,6 +77,9 @@ struct Message {
   // kAppendResponse. The leader's host may delay a kCommit without it, and drop that at the next
   // kAppend.
   bool awaits_commit = false;
+  // kAppendResponse, kHeartbeatResponse: how long the follower's oldest committed entry has waited
+  // for its apply to begin. Only the hosts set and read it (raft/node/log_window.h).
+  uint32_t apply_lag_ms = 0;
 };
 
 enum class ConfChangeType : uint8_t {

@@ -105,10 +105,13 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       checkpoint_left = !MaybeBeginCheckpoint(may_block);
       if (applying_.empty()) parts_.driver->TakeCommitted(&applying_);
       if (applying_.empty() || Stopped()) break;
+      parts_.driver->NoteApplierBacklog(applying_.size() > 1 ? applying_[1].queued_at : 0);
       entries_left = budget.Spent() || !ApplyOne(applying_.front(), may_block);
       if (entries_left) break;
       applying_.pop_front();
     }
+    if (entries_left && !applying_.empty())
+      parts_.driver->NoteApplierBacklog(applying_.front().queued_at);
     // Reporting progress may make the core hand out more committed entries. Apply those on this
     // thread too.
     PendingActions actions = parts_.driver->OnApplied(tracker_.seen());

@@ -17,12 +17,14 @@ constexpr uint8_t kSlow = 4;
 constexpr uint8_t kTraced = 8;
 constexpr uint8_t kBulk = 16;
 constexpr uint8_t kHasStripes = 32;
+constexpr uint8_t kHasCost = 64;
+constexpr uint64_t kCostNsMax = uint64_t{1} << 40;
 constexpr uint64_t kGrowthMax = uint64_t{1} << 50;
 constexpr size_t kHeadBytesMax = 9 + 2 * kMaxVarint64Bytes;
 // A refusal with this sequence number means that the leader could not identify all refused
 // proposals.
 constexpr uint64_t kUnnamed = 0;
-constexpr size_t kProposalHeadBytesMax = 5 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
+constexpr size_t kProposalHeadBytesMax = 6 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
 static_assert(kProposalHeadBytesMax <= kProposalOverhead);
 
 void AppendHead(uint64_t run_id, std::string* out) {
@@ -46,6 +48,7 @@ struct ForwardedProposal {
   uint8_t flags = 0;
   uint64_t growth = 0;
   Stripes stripes = kEveryStripe;
+  uint64_t cost_ns = 0;
   std::string_view trace;
   std::string_view records;
 };
@@ -54,6 +57,7 @@ bool ReadProposal(std::string_view* in, ForwardedProposal* proposal) {
   return GetVarint(in, &proposal->sequence) && proposal->sequence != kUnnamed &&
          GetFixed(in, &proposal->flags) && GetVarint(in, &proposal->growth) &&
          ((proposal->flags & kHasStripes) == 0 || GetVarint(in, &proposal->stripes)) &&
+         ((proposal->flags & kHasCost) == 0 || GetVarint(in, &proposal->cost_ns)) &&
          ((proposal->flags & kTraced) == 0 || GetLengthPrefixed(in, &proposal->trace)) &&
          GetLengthPrefixed(in, &proposal->records);
 }
@@ -61,7 +65,7 @@ bool ReadProposal(std::string_view* in, ForwardedProposal* proposal) {
 }  // namespace
 
 std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
-                          std::span<const SequencedProposal> proposals) {
+                          std::span<const SequencedProposal> proposals, bool with_costs) {
   size_t bytes = kHeadBytesMax;
   for (const auto& [sequence, proposal] : proposals)
     bytes += kProposalHeadBytesMax + proposal->record_bytes();
@@ -75,11 +79,14 @@ std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
     const auto priority = static_cast<uint8_t>(proposal->priority());
     const std::string_view trace = proposal->trace().id;
     const Stripes stripes = proposal->stripes();
-    message.push_back(static_cast<char>(
-        priority | (proposal->slow() ? kSlow : 0) | (trace.empty() ? 0 : kTraced) |
-        (proposal->bulk() ? kBulk : 0) | (stripes == kEveryStripe ? 0 : kHasStripes)));
+    const bool has_cost = with_costs && proposal->has_client();
+    message.push_back(
+        static_cast<char>(priority | (has_cost ? kHasCost : 0) | (proposal->slow() ? kSlow : 0) |
+                          (trace.empty() ? 0 : kTraced) | (proposal->bulk() ? kBulk : 0) |
+                          (stripes == kEveryStripe ? 0 : kHasStripes)));
     PutVarint(&message, proposal->growth());
     if (stripes != kEveryStripe) PutVarint(&message, stripes);
+    if (has_cost) PutVarint(&message, static_cast<uint64_t>(proposal->cost_ns()));
     if (!trace.empty()) PutLengthPrefixed(&message, trace);
     PutVarint(&message, proposal->record_bytes());
     proposal->AppendRecords(&message);
@@ -143,6 +150,7 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
     proposal->records_ = head.records;
     proposal->trace_ = head.trace;
     proposal->growth_ = head.growth;
+    proposal->cost_ns_ = static_cast<int64_t>(std::min(head.cost_ns, kCostNsMax));
     proposal->stripes_ = head.stripes;
     proposal->priority_ = static_cast<scheduler::Priority>(head.flags & kPriorityMask);
     proposal->slow_ = (head.flags & kSlow) != 0;

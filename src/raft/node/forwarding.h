@@ -33,9 +33,9 @@ class ForwardedProposals {
 };
 
 // Returns the message that forwards `proposals` to the leader of `term`. `commit` is this node's
-// commit index.
+// commit index. `with_costs` needs kFlowFeatureLevel.
 std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
-                          std::span<const SequencedProposal> proposals);
+                          std::span<const SequencedProposal> proposals, bool with_costs = false);
 
 struct ForwardAnswer {
   struct Refusal {
@@ -81,6 +81,9 @@ class RemoteProposal final : public Proposal {
   bool slow() const override { return slow_; }
   Stripes stripes() const override { return stripes_; }
   bool bulk() const override { return bulk_; }
+  // Only the proposals of clients carry a cost.
+  bool has_client() const override { return cost_ns_ != 0; }
+  int64_t cost_ns() const override { return cost_ns_ != 0 ? cost_ns_ : Proposal::cost_ns(); }
   Term remote_term() const override { return term_; }
   std::pair<NodeId, LogIndex> remote_sender() const override { return {origin_.node, commit_}; }
   bool WantsRetry() const override { return false; }
@@ -106,6 +109,7 @@ class RemoteProposal final : public Proposal {
   Origin origin_;
   Answer answer_;
   Status validity_;
+  int64_t cost_ns_ = 0;
   uint64_t growth_ = 0;
   StateMachine* reserved_in_ = nullptr;  // null unless memory is reserved
 };

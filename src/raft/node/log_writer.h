@@ -214,6 +214,8 @@ class LogWriter {
     const int64_t since_ns = sync_since_ns_.load(std::memory_order_relaxed);
     return since_ns == 0 ? 0 : clock_->MonotonicNs() - since_ns;
   }
+  // Returns true while a write has taken so long that the disk counts as stalled.
+  bool stalled() const { return sync_age_ns() > 2'000'000'000; }
   // Returns the duration of the longest write since the last call, including its sync.
   int64_t TakeSlowestNs() { return slowest_ns_.Take(); }
   uint64_t writes() const { return writes_.load(); }

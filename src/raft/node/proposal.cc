@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/clock.h"
 
 namespace kiwi::raft {
 
@@ -18,26 +17,21 @@ void Proposal::AppendRecords(std::string* out) const {
   out->append(records());
 }
 
-void ProposalQueue::SetScheduling(bool weighted, const Weights& weights) {
-  MutexLock lock(mu_);
-  weighted_ = weighted;
-  weights_ = weights;
+int64_t Proposal::cost_ns() const {
+  constexpr int64_t kNsPerByte = 8;  // About the rate of small SETs.
+  return 1 + kNsPerByte * static_cast<int64_t>(record_bytes());
 }
 
-// Returns the priority whose turn it is. At least one of levels_ must hold a proposal.
-size_t ProposalQueue::NextLevel() {
-  size_t next = 0;
-  if (weighted_ && levels_[0].empty()) {
-    next = std::exchange(owed_, scheduler::kPriorityCount);
-    if (next != scheduler::kPriorityCount && !levels_[next].empty()) return next;
-    std::array<bool, scheduler::kPriorityCount> waits = {};
-    for (size_t l = 0; l < waits.size(); ++l) waits[l] = !levels_[l].empty();
-    next = turns_.Pick(weights_, [&waits](size_t level) { return waits[level]; });
-    if (next != scheduler::kPriorityCount) return next;
-  }
-  next = 0;
-  while (levels_[next].empty()) ++next;
-  return next;
+void ProposalQueue::SetScheduling(const scheduler::SchedulingPolicy& policy) {
+  MutexLock lock(mu_);
+  picker_.SetPolicy(policy);
+}
+
+scheduler::PrioritySet ProposalQueue::Waiting() const {
+  scheduler::PrioritySet set = 0;
+  for (size_t level = 0; level < levels_.size(); ++level)
+    set |= levels_[level].empty() ? 0 : 1U << level;
+  return set;
 }
 
 // Updates the counters for a proposal that is about to be queued, and returns the queue that it
@@ -47,7 +41,6 @@ std::deque<Proposal*>& ProposalQueue::Admit(const Proposal& proposal) {
   if (proposal.bulk()) return bulk_;
   const auto level = static_cast<size_t>(proposal.priority());
   ++size_;
-  if (proposal.has_client()) NoteUrgent(level);
   return levels_[level];
 }
 
@@ -66,24 +59,16 @@ bool ProposalQueue::PushFront(std::span<Proposal* const> proposals) {
   return true;
 }
 
-void ProposalQueue::NoteUrgent(size_t level) {
-  constexpr uint64_t kLatelyNs = 1'000'000'000;
-  const uint64_t now = Ticks::Now();
-  if (level > urgent_level_ && Ticks::ToNs(urgent_at_, now) < kLatelyNs) return;
-  urgent_level_ = level;
-  urgent_at_ = now;
-}
-
 void ProposalQueue::Close() {
   MutexLock lock(mu_);
   closed_ = true;
 }
 
 ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out,
-                                         size_t lower_max) {
+                                         const LogWindow::Room& room) {
   MutexLock lock(mu_);
   Taken taken;
-  size_t bytes = TakeOthers(max_bytes, lower_max, out, &taken);
+  size_t bytes = TakeOthers(max_bytes, room, out, &taken);
   if (bulk == Bulk::kLeave) return taken;
   const bool one = bytes > 0;
   for (bool first = true; !bulk_.empty(); first = false) {
@@ -98,29 +83,45 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
 }
 
 // Moves ordinary (not bulk) proposals to `out`, and returns the size of their records.
-size_t ProposalQueue::TakeOthers(size_t max_bytes, size_t lower_max, std::vector<Proposal*>* out,
-                                 Taken* taken) {
+size_t ProposalQueue::TakeOthers(size_t max_bytes, const LogWindow::Room& room,
+                                 std::vector<Proposal*>* out, Taken* taken) {
   size_t bytes = 0;
   while (size_ > 0) {
-    const size_t level = NextLevel();
-    Proposal* const proposal = levels_[level].front();
+    const scheduler::PrioritySet blocked =
+        room.held | (taken->limited_ns < room.cost_ns ? 0 : room.limited);
+    const scheduler::PrioritySet waiting = Waiting() & ~blocked;
+    if (waiting == 0) {
+      taken->blocked = blocked;
+      break;
+    }
+    const scheduler::Picker::Turn turn = picker_.Pick(waiting);
+    std::deque<Proposal*>& level = levels_[static_cast<size_t>(turn.priority)];
+    Proposal* const proposal = level.front();
     const size_t next = proposal->record_bytes();
-    if (level > urgent_level_ && !weighted_) {
-      taken->lower_waits = taken->lower_bytes >= lower_max;
-      if (taken->lower_waits) return bytes;
-    }
-    if (bytes > 0 && bytes + next > max_bytes) {
-      if (weighted_) owed_ = level;
-      return bytes;
-    }
+    const bool fits = bytes == 0 || bytes + next <= max_bytes;
+    const int64_t cost_ns = fits ? proposal->cost_ns() : 0;
+    picker_.Charge(turn, cost_ns, waiting);
+    if (!fits) break;
     bytes += next;
-    if (level > urgent_level_) taken->lower_bytes += next;
+    if ((room.limited & SetOf(turn.priority)) != 0) taken->limited_ns += cost_ns;
+    taken->high_client |= turn.priority == scheduler::Priority::kHigh && proposal->has_client();
     out->push_back(proposal);
     remote_ -= proposal->remote();
-    levels_[level].pop_front();
+    level.pop_front();
     --size_;
   }
   return bytes;
+}
+
+void ProposalQueue::TakeSheddable(scheduler::Priority highest, std::vector<Proposal*>* out) {
+  MutexLock lock(mu_);
+  for (auto level = static_cast<size_t>(highest); level < levels_.size(); ++level) {
+    size_ -= std::erase_if(levels_[level], [out](Proposal* proposal) {
+      const bool sheds = proposal->sheddable();
+      if (sheds) out->push_back(proposal);
+      return sheds;
+    });
+  }
 }
 
 void ProposalQueue::TakeRemote(std::vector<Proposal*>* out) {
@@ -140,7 +141,7 @@ void ProposalQueue::TakeRemote(std::vector<Proposal*>* out) {
 void ProposalQueue::TakeAll(std::vector<Proposal*>* out) {
   MutexLock lock(mu_);
   Taken taken;
-  TakeOthers(SIZE_MAX, SIZE_MAX, out, &taken);
+  TakeOthers(SIZE_MAX, {}, out, &taken);
   KIWI_DCHECK(size_ == 0, "no proposal is left in the queue without an outcome");
   out->insert(out->end(), bulk_.begin(), bulk_.end());
   bulk_.clear();
@@ -149,15 +150,10 @@ void ProposalQueue::TakeAll(std::vector<Proposal*>* out) {
 
 bool ProposalQueue::empty() const { return !Has(Bulk::kTake); }
 
-bool ProposalQueue::HasUrgent() const {
-  const auto end = levels_.begin() + static_cast<int>(urgent_level_) + 1;
-  return std::any_of(levels_.begin(), end, [](const auto& level) { return !level.empty(); });
-}
-
-bool ProposalQueue::Has(Bulk bulk, bool only_urgent) const {
+bool ProposalQueue::Has(Bulk bulk, scheduler::PrioritySet blocked) const {
   MutexLock lock(mu_);
   if (bulk == Bulk::kTake && !bulk_.empty()) return true;
-  return only_urgent && !weighted_ ? HasUrgent() : size_ > 0;
+  return size_ > 0 && (Waiting() & ~blocked) != 0;
 }
 
 size_t ProposalQueue::size() const {

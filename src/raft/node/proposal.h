@@ -11,11 +11,12 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/scheduler/picker.h"
 #include "base/scheduler/priority.h"
-#include "base/scheduler/smooth_weights.h"
 #include "base/splices.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
+#include "raft/node/log_window.h"
 
 namespace kiwi::raft {
 
@@ -43,6 +44,7 @@ enum class ProposalError : uint8_t {
   kOutOfMemory,  // The leader has too little memory for the proposal.
   // The forwarding node needs a snapshot, which would hide the outcome from it. Only between nodes.
   kBehind,
+  kShed,  // This node's circuit breaker has opened. Never sent between nodes.
 };
 
 // The times at which a proposal reached each step, in Ticks (base/clock.h); 0 if this node has not
@@ -77,8 +79,12 @@ class Proposal {
   // Returns true for a piece of a large value. Such a proposal waits while the log is nearly full.
   virtual bool bulk() const { return false; }
   // Returns false for the server's internal writes. Unlike client writes, they never cause
-  // lower-priority proposals to be throttled.
+  // lower priorities to be limited.
   virtual bool has_client() const { return true; }
+  // Returns true if ProposalQueue::TakeSheddable may take the proposal.
+  virtual bool sheddable() const { return false; }
+  // Returns an estimate of the time to apply the proposal, above 0. It never decides a result.
+  virtual int64_t cost_ns() const;
   // Returns an estimate of the bytes that applying the proposal adds to the state.
   virtual uint64_t growth() const { return 0; }
   // Ends the proposal without applying it. May be called from any thread, even with the node's
@@ -111,17 +117,15 @@ struct SequencedProposal {
   Proposal* proposal = nullptr;
 };
 
-// Proposals that are waiting to be batched into an entry. Higher priorities come first, unless
-// weights are set to prevent starvation. Proposals of one priority keep their order. Bulk proposals
+// Proposals that are waiting to be batched into an entry. A scheduler::Picker orders the
+// priorities. Proposals of one priority keep their order. Bulk proposals
 // have their own queue.
 //
 // Thread-safe. The queue's size is bounded, because each connection has only one proposal at a
 // time, or a few pieces of one.
 class ProposalQueue {
  public:
-  // One weight per priority. The critical priority's weight is ignored.
-  using Weights = std::array<int, scheduler::kPriorityCount>;
-  void SetScheduling(bool weighted, const Weights& weights) KIWI_EXCLUDES(mu_);
+  void SetScheduling(const scheduler::SchedulingPolicy& policy) KIWI_EXCLUDES(mu_);
   // Queues the proposal. Returns false, without queuing it, if the queue is closed.
   [[nodiscard]] bool Push(Proposal* proposal) KIWI_EXCLUDES(mu_);
   // Puts proposals back at the heads of their queues, in order. Returns false if the queue is
@@ -131,50 +135,39 @@ class ProposalQueue {
   // proposals out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };
-  // The result of Take. A proposal counts as throttled if some client has used a higher priority in
-  // the last second.
   struct Taken {
-    size_t lower_bytes = 0;    // total size of the throttled proposals that were taken
-    bool lower_waits = false;  // Throttled proposals stayed queued because of `lower_max`.
+    int64_t limited_ns = 0;              // The cost that was taken from LogWindow::Room.
+    scheduler::PrioritySet blocked = 0;  // Set if proposals stayed queued for lack of room.
+    bool high_client = false;            // A client's High proposal was taken.
   };
   // Moves proposals to `out` until their records reach `max_bytes`; takes at least one if there is
-  // any. Throttled proposals (see Taken) are limited to about `lower_max` bytes, unless weights are
-  // set. With Bulk::kTake, also takes one or more bulk proposals. It takes only one if it has taken
-  // ordinary proposals too, so that a large write does not delay them.
-  Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out, size_t lower_max = SIZE_MAX)
-      KIWI_EXCLUDES(mu_);
+  // any, and `room` allows it. With Bulk::kTake, also takes one or more bulk proposals. It takes
+  // only one if it has taken ordinary proposals too, so that a large write does not delay them.
+  Taken Take(size_t max_bytes, Bulk bulk, std::vector<Proposal*>* out,
+             const LogWindow::Room& room = {}) KIWI_EXCLUDES(mu_);
   void TakeAll(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   // Takes the proposals that other nodes have forwarded.
   void TakeRemote(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
+  // Takes the sheddable proposals of the priority `highest` and below.
+  void TakeSheddable(scheduler::Priority highest, std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   bool empty() const KIWI_EXCLUDES(mu_);
-  // Returns true if Take would find a proposal. With `only_urgent`, ignores throttled proposals
-  // (see Taken).
-  bool Has(Bulk bulk, bool only_urgent = false) const KIWI_EXCLUDES(mu_);
+  // Returns true if Take would find a proposal. Ignores the priorities in `blocked`.
+  bool Has(Bulk bulk, scheduler::PrioritySet blocked = 0) const KIWI_EXCLUDES(mu_);
   size_t size() const KIWI_EXCLUDES(mu_);
 
  private:
   std::deque<Proposal*>& Admit(const Proposal& proposal) KIWI_REQUIRES(mu_);
-  size_t NextLevel() KIWI_REQUIRES(mu_);
-  size_t TakeOthers(size_t max_bytes, size_t lower_max, std::vector<Proposal*>* out, Taken* taken)
-      KIWI_REQUIRES(mu_);
-  void NoteUrgent(size_t level) KIWI_REQUIRES(mu_);
-  bool HasUrgent() const KIWI_REQUIRES(mu_);
+  scheduler::PrioritySet Waiting() const KIWI_REQUIRES(mu_);
+  size_t TakeOthers(size_t max_bytes, const LogWindow::Room& room, std::vector<Proposal*>* out,
+                    Taken* taken) KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
   std::array<std::deque<Proposal*>, scheduler::kPriorityCount> levels_ KIWI_GUARDED_BY(mu_);
   std::deque<Proposal*> bulk_ KIWI_GUARDED_BY(mu_);
-  bool weighted_ KIWI_GUARDED_BY(mu_) = false;
-  Weights weights_ KIWI_GUARDED_BY(mu_) = {};
-  scheduler::SmoothWeights<scheduler::kPriorityCount> turns_ KIWI_GUARDED_BY(mu_);
-  // The priority that goes first in the next entry, because its proposal did not fit into the
-  // previous entry.
-  size_t owed_ KIWI_GUARDED_BY(mu_) = scheduler::kPriorityCount;
+  scheduler::Picker picker_ KIWI_GUARDED_BY(mu_);
   size_t size_ KIWI_GUARDED_BY(mu_) = 0;    // queued proposals, excluding bulk_
   size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // queued proposals forwarded by other nodes
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
-  // The highest priority that clients have used in the last second, and its last use in Ticks.
-  size_t urgent_level_ KIWI_GUARDED_BY(mu_) = scheduler::kPriorityCount - 1;
-  uint64_t urgent_at_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace kiwi::raft

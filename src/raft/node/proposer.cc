@@ -128,8 +128,7 @@ bool Proposer::PrepareToForward(LogIndex commit) {
     // proposals.
     const std::vector<SequencedProposal> open = tracker_.ProposalsToResend();
     if (!open.empty() &&
-        !peers_->Forward(tracker_.leader(), EncodeForward(run_id_, tracker_.term(), commit, open))
-             .ok()) {
+        !peers_->Forward(tracker_.leader(), Encode(tracker_.term(), commit, open)).ok()) {
       WaitForLeader();
       return false;
     }
@@ -144,18 +143,24 @@ bool Proposer::PrepareToForward(LogIndex commit) {
 }
 
 Proposer::Draft Proposer::TakeDraft(const Core& core, ProposalQueue::Bulk bulk) {
-  size_t throttled_bytes_max = SIZE_MAX;
+  LogWindow::Room room;
+  const int64_t now_ns = parts_.clock->MonotonicNs();
   if (tracker_.leads()) {
     // Set throttled_ before reading the applied index. If the applier advances in between, it then
-    // sees the flag and wakes the log thread.
-    throttled_ = true;
-    throttled_bytes_max = throttle_.Room(parts_.applied->index());
+    // clears the set and wakes the log thread.
+    throttled_ = SetOf(scheduler::Priority::kLow);
+    room = window_.RoomAt(parts_.applied->index(), now_ns);
   }
-  Draft draft;
-  const ProposalQueue::Taken taken =
-      queue_.Take(BatchBytesMax(), bulk, &draft.proposals, throttled_bytes_max);
-  if (!taken.lower_waits) throttled_ = false;
-  draft.throttled_bytes = taken.lower_bytes;
+  Draft draft{.now_ns = now_ns};
+  const ProposalQueue::Taken taken = queue_.Take(BatchBytesMax(), bulk, &draft.proposals, room);
+  scheduler::PrioritySet unchanged = SetOf(scheduler::Priority::kLow);
+  throttled_.compare_exchange_strong(unchanged, taken.blocked);
+  if (!tracker_.leads()) throttled_ = 0;
+  if (taken.high_client) window_.OnHighWrite(now_ns);
+  if ((taken.blocked & room.held) != 0 &&
+      std::exchange(wake_at_ns_, room.held_until_ns) != room.held_until_ns)
+    parts_.runtime->In(runtime::Duration(room.held_until_ns - now_ns), [this] { Unthrottle(); });
+  draft.limited_ns = taken.limited_ns;
 
   size_t kept = 0;
   for (Proposal* const proposal : draft.proposals) {
@@ -235,7 +240,7 @@ void Proposer::Append(Core& core, const Round& round, Draft draft) {
     KIWI_TRACE(trace.id, "write proposed index={} term={}", entry.index, entry.term);
   }
   leaderless_since_ns_.reset();
-  throttle_.Add(entry.index, draft.throttled_bytes);
+  window_.OnAppended(entry.index, draft.limited_ns, draft.now_ns);
   last_proposed_.store(entry.index, std::memory_order_relaxed);
   tracker_.OnAppended(std::move(entry));
   entries_proposed_.fetch_add(1, std::memory_order_relaxed);
@@ -246,7 +251,7 @@ void Proposer::Forward(const Round& round, LogIndex commit, Draft draft) {
   const NodeId leader = tracker_.leader();
   const std::vector<SequencedProposal> numbered = tracker_.AssignSequences(draft.proposals);
   std::string message;
-  Copy(round, draft.bytes, [&] { message = EncodeForward(run_id_, term, commit, numbered); });
+  Copy(round, draft.bytes, [&] { message = Encode(term, commit, numbered); });
 
   const bool unchanged =
       tracker_.term() == term && tracker_.leader() == leader && !tracker_.must_resend();
@@ -283,6 +288,22 @@ void Proposer::Requeue(const std::vector<Proposal*>& proposals) {
   if (!queue_.PushFront(proposals)) FailAll(proposals, ProposalError::kShutdown);
 }
 
+std::string Proposer::Encode(Term term, LogIndex commit,
+                             std::span<const SequencedProposal> proposals) const {
+  return EncodeForward(run_id_, term, commit, proposals,
+                       /*with_costs=*/parts_.applied->feature_level() >= kFlowFeatureLevel);
+}
+
+void Proposer::Unthrottle() {
+  if (throttled_.exchange(0) != 0) parts_.writer->Wake();
+}
+
+void Proposer::OnApplyLag(NodeId voter, uint64_t lag_ms, size_t voters, int64_t now_ns) {
+  MutexLock lock(mu_);
+  window_.OnApplyLag(voter, static_cast<int64_t>(lag_ms) * kNsPerMs, voters, now_ns);
+  if (now_ns < wake_at_ns_) Unthrottle();
+}
+
 void Proposer::Unblock() {
   blocked_ = false;
   parts_.writer->Wake();
@@ -294,7 +315,8 @@ void Proposer::OnLeaderChanged(Term term, NodeId leader) {
   MutexLock lock(mu_);
   tracker_.OnLeaderChanged(term, leader, parts_.clock->MonotonicNs());
   leads_ = tracker_.leads();
-  throttle_.Clear();
+  window_.Clear();
+  throttled_ = 0;
   behind_at_.reset();
   leader_disk_failed_since_ns_.reset();
   if (leader == kNoNode) return;
@@ -310,8 +332,8 @@ std::optional<AppendedEntry> Proposer::OnCommitted(const Entry& entry) {
   if (!own) return own;
   ++completed_;
   own->times.committed = Ticks::Now();
-  throttle_.NoteCommitted(
-      static_cast<int64_t>(Ticks::ToNs(own->times.proposed, own->times.committed)));
+  window_.OnCommitted(static_cast<int64_t>(Ticks::ToNs(own->times.proposed, own->times.committed)),
+                      parts_.clock->MonotonicNs());
   if (!own->timed) return own;
   for (Proposal* const proposal : own->proposals) {
     if (LogTimes* const times = proposal->log_times()) *times = own->times;
@@ -340,7 +362,7 @@ Proposal* Proposer::TakeForwarded(uint64_t run_id, uint64_t sequence) {
 }
 
 void Proposer::OnApplied(Term term) {
-  if (throttled_.exchange(false)) parts_.writer->Wake();
+  Unthrottle();
   if (any_held_.load(std::memory_order_relaxed)) [[unlikely]] {
     MutexLock lock(mu_);
     RetryHeld(/*may_hold=*/true);
@@ -502,6 +524,12 @@ void Proposer::FailPending(ProposalError error) {
   ProposalTracker::Outcomes outcomes;
   tracker_.AbandonForwarded(&outcomes);
   Settle(outcomes);
+}
+
+void Proposer::Shed(scheduler::Priority highest) {
+  std::vector<Proposal*> shed;
+  queue_.TakeSheddable(highest, &shed);
+  FailAll(shed, ProposalError::kShed);
 }
 
 void Proposer::AbandonAppended() {

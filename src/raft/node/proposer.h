@@ -16,11 +16,13 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "raft/core/core.h"
 #include "raft/core/types.h"
 #include "raft/node/checkpoint_scheduler.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/forwarding.h"
+#include "raft/node/log_window.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
@@ -29,53 +31,6 @@
 #include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
-
-// Limits how many low-priority writes a leader batches ahead of its applier. Writes are applied in
-// log order, so an urgent one waits for all that were batched before it. Guarded by the proposer's
-// lock.
-class PriorityThrottle {
- public:
-  // Notes that the entry at `index` holds `bytes` of less urgent writes.
-  void Add(LogIndex index, size_t bytes) {
-    if (bytes == 0) return;
-    entries_.push_back({index, bytes});
-    bytes_ += bytes;
-  }
-  // Notes that an entry was committed `ns` after it was built.
-  void NoteCommitted(int64_t ns) {
-    average_commit_ns_ += (std::min(ns, kLongestNs) - average_commit_ns_) / 8;
-  }
-  // Returns how many more bytes of low-priority writes may be batched. The unapplied bytes are
-  // limited to about as many as the applier can process within one commit latency.
-  size_t Room(LogIndex applied) {
-    while (!entries_.empty() && entries_.front().index <= applied) {
-      bytes_ -= entries_.front().bytes;
-      entries_.pop_front();
-    }
-    const size_t wanted =
-        kLeastBytes + kBytesPerUs * static_cast<size_t>(average_commit_ns_ / 1000);
-    return wanted > bytes_ ? wanted - bytes_ : 0;
-  }
-  // Forgets all entries. Call when the leader changes, because the entries may then never be
-  // applied.
-  void Clear() {
-    entries_.clear();
-    bytes_ = 0;
-  }
-
- private:
-  static constexpr size_t kLeastBytes = size_t{16} << 10;
-  static constexpr size_t kBytesPerUs = 16;  // slightly below the apply rate of small SETs
-  static constexpr int64_t kLongestNs = 50'000'000;
-
-  struct Batched {
-    LogIndex index;
-    size_t bytes;
-  };
-  std::deque<Batched> entries_;
-  size_t bytes_ = 0;
-  int64_t average_commit_ns_ = 0;
-};
 
 // Thread-safe. Lock order: the core's lock first, then mu_. Proposal::Failed may be called with
 // both held.
@@ -89,6 +44,7 @@ class Proposer final : public ForwardedProposals {
     const AppliedState* applied = nullptr;
     const CheckpointScheduler* checkpoints = nullptr;
     LogWriter* writer = nullptr;
+    runtime::Runtime* runtime = nullptr;  // Needed only once a follower has reported a lag.
   };
   // Arguments of one call of Batch.
   struct Round {
@@ -135,6 +91,8 @@ class Proposer final : public ForwardedProposals {
   void OnLeaderChanged(Term term, NodeId leader) KIWI_EXCLUDES(mu_);
   // Returns the committed entry's proposals if this node built it.
   std::optional<AppendedEntry> OnCommitted(const Entry& entry) KIWI_EXCLUDES(mu_);
+  // Notes Message::apply_lag_ms of one of `voters` voters.
+  void OnApplyLag(NodeId voter, uint64_t lag_ms, size_t voters, int64_t now_ns) KIWI_EXCLUDES(mu_);
   void OnSynced(LogIndex index) KIWI_EXCLUDES(mu_);
   void OnSnapshotAccepted(LogIndex index) KIWI_EXCLUDES(mu_);
 
@@ -162,6 +120,9 @@ class Proposer final : public ForwardedProposals {
   void SetRefusal(std::optional<ProposalError> error) KIWI_EXCLUDES(mu_);
   // Fails the queued proposals with `error`, and the forwarded ones with kUnknown.
   void FailPending(ProposalError error) KIWI_EXCLUDES(mu_);
+  // Fails the queued writes of this node's clients, of the priority `highest` and below, with
+  // kShed.
+  void Shed(scheduler::Priority highest);
   // Fails the proposals in uncommitted entries with kUnknown, because they may still take effect.
   void AbandonAppended() KIWI_EXCLUDES(mu_);
   // Fails the followers' proposals that wait for memory with kOutOfMemory, unless they fit now.
@@ -170,9 +131,10 @@ class Proposer final : public ForwardedProposals {
  private:
   // Proposals taken from the queue for one entry or message, and not yet tracked.
   struct Draft {
-    std::vector<Proposal*> proposals;
+    std::vector<Proposal*> proposals = {};
     size_t bytes = 0;
-    size_t throttled_bytes = 0;
+    int64_t now_ns = 0;
+    int64_t limited_ns = 0;  // See ProposalQueue::Taken.
   };
 
   ProposalQueue::Bulk BulkPolicy() const;
@@ -184,6 +146,9 @@ class Proposer final : public ForwardedProposals {
   void Copy(const Round& round, size_t bytes, FunctionRef<void()> copy) KIWI_REQUIRES(mu_);
   void AdmitRemote(RemoteProposal* proposal, bool may_hold) KIWI_REQUIRES(mu_);
   void RetryHeld(bool may_hold) KIWI_REQUIRES(mu_);
+  void Unthrottle();
+  std::string Encode(Term term, LogIndex commit,
+                     std::span<const SequencedProposal> proposals) const;
   void WaitForLeader() KIWI_REQUIRES(mu_);
   void Requeue(const std::vector<Proposal*>& proposals);
   void Settle(const ProposalTracker::Outcomes& outcomes);
@@ -197,8 +162,9 @@ class Proposer final : public ForwardedProposals {
   ProposalQueue queue_;
   std::atomic<std::optional<ProposalError>> refusal_{std::nullopt};
   std::atomic<bool> leads_{false};
-  std::atomic<bool> blocked_{false};    // Batching waits for the next tick, or for Unblock.
-  std::atomic<bool> throttled_{false};  // Low-priority proposals wait for the applier to catch up.
+  std::atomic<bool> blocked_{false};  // Batching waits for the next tick, or for Unblock.
+  // The priorities whose proposals wait for room in the window.
+  std::atomic<scheduler::PrioritySet> throttled_{0};
   std::atomic<bool> resend_due_{false};
   std::atomic<bool> any_held_{false};  // Lets the applier skip mu_ while held_ is empty.
   std::atomic<uint64_t> entries_proposed_{0};
@@ -207,7 +173,9 @@ class Proposer final : public ForwardedProposals {
 
   mutable Mutex mu_;
   ProposalTracker tracker_ KIWI_GUARDED_BY(mu_);
-  PriorityThrottle throttle_ KIWI_GUARDED_BY(mu_);
+  LogWindow window_ KIWI_GUARDED_BY(mu_);
+  int64_t wake_at_ns_ KIWI_GUARDED_BY(mu_) =
+      0;  // The last timer for LogWindow::Room::held_until_ns.
   // The followers' proposals that wait for memory, oldest first. Their senders' forwarding windows
   // bound them.
   std::vector<RemoteProposal*> held_ KIWI_GUARDED_BY(mu_);

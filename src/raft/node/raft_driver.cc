@@ -20,6 +20,10 @@ constexpr int64_t kSecondLeaderNoticeNs = 5000 * kNsPerMs;
 constexpr size_t kUnwrittenEntriesMax = 8;
 constexpr size_t kUnwrittenBytesMax = 64 << 10;
 
+bool ReportsApplyLag(MessageType type) {
+  return type == MessageType::kAppendResponse || type == MessageType::kHeartbeatResponse;
+}
+
 // Returns a member other than `self`, or kNoNode.
 NodeId OtherMember(const Membership& membership, NodeId self) {
   for (const auto* const ids :
@@ -178,7 +182,8 @@ void RaftDriver::QueueCommitted(Entry entry) {
     slowest_commit_ns_.Note(static_cast<int64_t>(commit_ns));
   }
   const bool fast = own ? !own->slow : peers_ != nullptr && EnvelopeOf(entry).fast;
-  committed_.push_back({.entry = std::move(entry), .own = std::move(own), .fast = fast});
+  committed_.push_back(
+      {.entry = std::move(entry), .own = std::move(own), .fast = fast, .queued_at = Ticks::Now()});
 }
 
 void RaftDriver::Send(std::vector<Message> messages) {
@@ -189,11 +194,27 @@ void RaftDriver::Send(std::vector<Message> messages) {
       message.awaits_commit = parts_.reads->any_waiting() || parts_.has_listeners() ||
                               parts_.proposer->forwarded_bytes() != 0;
     }
+    if (ReportsApplyLag(message.type)) message.apply_lag_ms = ApplyLagMs();
     if (message.type == MessageType::kVoteResponse && parts_.entry_clock->synchronized())
       message.clock_us = static_cast<uint64_t>(parts_.entry_clock->WallUs());
     message.type == MessageType::kSnapshot ? peers_->SendSnapshot(std::move(message))
                                            : peers_->Send(std::move(message));
   }
+}
+
+uint32_t RaftDriver::ApplyLagMs() const {
+  uint64_t since = backlog_since_.load(std::memory_order_relaxed);
+  if (since == 0 && !committed_.empty()) since = committed_.front().queued_at;
+  if (since == 0 || parts_.applied->feature_level() < kFlowFeatureLevel) return 0;
+  return static_cast<uint32_t>(
+      std::min<uint64_t>(Ticks::ToNs(since, Ticks::Now()) / kNsPerMs, UINT32_MAX));
+}
+
+bool RaftDriver::HearsLeader(int64_t now_ns) const {
+  const NodeId known = leader();
+  return known == options_.core.id ||
+         (known != kNoNode && now_ns - leader_heard_ns_.load(std::memory_order_relaxed) <=
+                                  2 * options_.tick_ns() * options_.core.heartbeat_ticks);
 }
 
 // Tells the proposer when the leader or the term changes. The term matters too, because the same
@@ -309,6 +330,9 @@ PendingActions RaftDriver::Step(Message message) {
   meter_.OnReceived(message, core_->term(), now_ns);
   KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
            static_cast<int>(message.type), message.term, message.index, message.entries.size());
+  if (from == leader()) leader_heard_ns_.store(now_ns, std::memory_order_relaxed);
+  if (ReportsApplyLag(message.type) && std::ranges::count(membership_.voters, from) != 0)
+    parts_.proposer->OnApplyLag(from, message.apply_lag_ms, membership_.voters.size(), now_ns);
   if (message.type == MessageType::kReadIndex) {
     core_->SetLeaseReads(parts_.reads->mode() == ReadMode::kLease);
     if (!parts_.reads->follower_leases() || holds_.Refuses(from, now_ns)) message.promise_ms = 0;
@@ -518,6 +542,7 @@ void RaftDriver::TakeCommitted(std::deque<Committed>* out) {
   KIWI_DCHECK(out->empty(), "the applier finishes its entries before it takes more");
   MutexLock lock(mu_);
   out->swap(committed_);
+  NoteApplierBacklog(out->empty() ? 0 : out->front().queued_at);
 }
 
 PendingActions RaftDriver::OnApplied(LogIndex index) {

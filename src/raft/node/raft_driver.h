@@ -41,7 +41,8 @@ struct Committed {
   // holds the metadata, and `entry` is unused.
   std::shared_ptr<SnapshotStage> stage;
   SnapshotMeta snapshot;
-  bool fast = false;  // A net loop may apply the entry.
+  bool fast = false;       // A net loop may apply the entry.
+  uint64_t queued_at = 0;  // In Ticks. 0 for a snapshot, and for an entry that is read again.
 };
 
 // Follow-up work from a call into the core. RaftDriver::Dispatch performs it after all locks are
@@ -164,6 +165,10 @@ class RaftDriver {
   // --- For the applier only ---
   // Swaps the committed entries into `out`, which must be empty.
   void TakeCommitted(std::deque<Committed>* out) KIWI_EXCLUDES(mu_);
+  // Notes Committed::queued_at of the next entry that the applier has taken and not begun, or 0.
+  void NoteApplierBacklog(uint64_t queued_at) {
+    backlog_since_.store(queued_at, std::memory_order_relaxed);
+  }
   // Applies a membership change. Returns true if the change has removed this node.
   bool ApplyConfChange(const Entry& entry) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
@@ -171,7 +176,11 @@ class RaftDriver {
   // the result.
   PendingActions OnApplied(LogIndex index) KIWI_EXCLUDES(mu_);
 
+  // Returns true if this node leads, or has heard from its leader within two heartbeats.
+  bool HearsLeader(int64_t now_ns) const;
+
  private:
+  uint32_t ApplyLagMs() const KIWI_REQUIRES(mu_);
   PendingActions ProcessReady() KIWI_REQUIRES(mu_);
   void TakeReady() KIWI_REQUIRES(mu_);
   void QueueCommitted(Entry entry) KIWI_REQUIRES(mu_);
@@ -191,6 +200,8 @@ class RaftDriver {
   const NodeOptions& options_;
   const Parts parts_;
   Peers* peers_ = nullptr;
+  std::atomic<uint64_t> backlog_since_{0};
+  std::atomic<int64_t> leader_heard_ns_{0};
   std::atomic<bool> stopping_{false};
   std::atomic<bool> retired_{false};
   std::atomic<bool> held_{false};

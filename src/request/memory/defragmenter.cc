@@ -32,12 +32,11 @@ Defragmenter::Defragmenter(request::Engine* engine, scheduler::PriorityChannel* 
                            Clock* clock)
     : engine_(*engine),
       clock_(*clock),
-      task_(channel, scheduler::Priority::kLow, scheduler::Affinity::kWorkerOnly,
-            [this](scheduler::UniqueTask& task) {
-              Step();
-              task.Rearm();
-              if (budget_ns_ > 0) task.Schedule();
-            }) {}
+      task_(channel, scheduler::Priority::kLow, [this](scheduler::UniqueTask& task) {
+        Step();
+        task.Rearm();
+        if (budget_ns_ > 0) task.Schedule();
+      }) {}
 
 void Defragmenter::SetOptions(const Options& options) {
   MutexLock lock(mu_);

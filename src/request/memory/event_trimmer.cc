@@ -22,8 +22,7 @@ namespace kiwi::memory {
 
 EventTrimmer::EventTrimmer(request::Engine* engine, scheduler::PriorityChannel* channel)
     : engine_(*engine),
-      task_(channel, scheduler::Priority::kNormal, scheduler::Affinity::kWorkerOnly,
-            [this](scheduler::UniqueTask&) { Run(); }) {}
+      task_(channel, scheduler::Priority::kNormal, [this](scheduler::UniqueTask&) { Run(); }) {}
 
 void EventTrimmer::Tick() {
   if (!engine_.keyspace().event_rules().stripes().empty() || !DescribeBacklog().empty())

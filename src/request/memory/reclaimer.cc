@@ -81,17 +81,10 @@ Reclaimer::Reclaimer(request::Engine* engine, request::ReadPath* reads, request:
       reads_(*reads),
       evictor_(*evictor),
       paused_(std::move(paused)),
-      // Urgent clients may starve this task, so it takes `busy_` only when it runs.
-      loop_task_(channel, scheduler::Priority::kNormal, scheduler::Affinity::kAny,
-                 [this](scheduler::UniqueTask& task) {
-                   task.Rearm();
-                   if (BeginEviction()) Run();
-                 }),
-      worker_task_(channel, scheduler::Priority::kHigh, scheduler::Affinity::kWorkerOnly,
-                   [this](scheduler::UniqueTask& task) {
-                     task.Rearm();
-                     Run();
-                   }) {}
+      worker_task_(channel, scheduler::Priority::kHigh, [this](scheduler::UniqueTask& task) {
+        task.Rearm();
+        Run();
+      }) {}
 
 void Reclaimer::Tick() {
   if (paused_()) return;
@@ -107,8 +100,9 @@ void Reclaimer::Tick() {
 
 void Reclaimer::Wake() {
   if (busy_.load(std::memory_order_relaxed)) return;
-  if (request::CurrentLoop() == nullptr) return EvictOnWorker();
-  loop_task_.Schedule();
+  net::Loop* const loop = request::CurrentLoop();
+  if (loop == nullptr) return EvictOnWorker();
+  if (BeginEviction()) loop->PostFunction([this] { Run(); });
 }
 
 void Reclaimer::EvictOnWorker() {

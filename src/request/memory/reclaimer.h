@@ -64,7 +64,6 @@ class Reclaimer {
   request::ReadPath& reads_;
   request::Evictor& evictor_;
   const std::function<bool()> paused_;
-  scheduler::UniqueTask loop_task_;
   scheduler::UniqueTask worker_task_;
   std::atomic<bool> expires_{true};
   // Of the keys that have a TTL, the percentage that have already expired (a moving average).

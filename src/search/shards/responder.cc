@@ -66,8 +66,9 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
 
   void Schedule() {
     if (!request_memory_.TryResize(request_.ArgumentBytes())) return Fail(QueryLacksMemory());
-    if (!owner_.channel_.TryPush(this, request_.priority, scheduler::Affinity::kWorkerOnly))
-      Finish(Status(StatusCode::kBusy, "its leader is overloaded"));
+    if (owner_.channel_.full(request_.priority))
+      return Finish(Status(StatusCode::kBusy, "its leader is overloaded"));
+    owner_.channel_.Push(this, request_.priority);
   }
 
  private:

@@ -1,23 +1,27 @@
-"""Under overload, circuit breakers open from Low upward and close by themselves, and weights starve nobody."""
+"""Under overload, circuit breakers open from Low upward and close by themselves, and stay closed on an ordinary day."""
+import collections
 import contextlib
+import socket
 import threading
 import time
 
 import pytest
 
 from testing.cluster import wait_condition
-from testing.resp import RespError, encode, info
-from testing.server import FAULTS
+from testing.resp import RespError, encode, info, ok
+from testing.server import FAULTS, REAL_FAULTS
 from testing.wait import join_all, wait_until
+from testing.workers import busy_worker
 
 # Thresholds that a test reaches within a second or two.
 BREAKER = {
     "runtime.breaker.window-ms": 4000, "runtime.breaker.min-failures": 8,
     "runtime.breaker.open-ms": 600, "runtime.breaker.probe-count": 3,
-    "runtime.breaker.timeout-high-ms": 60000, "runtime.breaker.queue-deadline-high-ms": 60000,
-    "runtime.breaker.timeout-normal-ms": 60000, "runtime.breaker.queue-deadline-normal-ms": 60000,
-    "runtime.breaker.timeout-low-ms": 60000, "runtime.breaker.queue-deadline-low-ms": 60000,
+    "runtime.breaker.timeout-high-ms": 60000,
+    "runtime.breaker.timeout-normal-ms": 60000,
+    "runtime.breaker.timeout-low-ms": 60000,
 }
+PATIENCE = 0.4  # Seconds after which a client that leaves has given up.
 # The memory that forty floods may use. They request far more. This includes room for a sanitizer's tables.
 FLAT_BYTES = 600 << 20
 
@@ -92,15 +96,9 @@ def under_load(server, **clients):
 
 @pytest.mark.slow
 def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
-    """The storage pool grows without gain and shrinks again. Low opens first and then Normal, while High and the
-    operator continue. All breakers close once the disk recovers.
-    """
+    """Low opens first and then Normal, while High and the operator continue. All close once the disk recovers."""
     # Each threshold is out of reach until its step, so that a busy machine cannot change the order.
-    options = BREAKER | FAULTS | {
-        "runtime.breaker.window-ms": 1000,
-        "runtime.scaling.storage-response-high-us": 60_000_000, "runtime.scaling.storage-response-low-us": 20000,
-        "runtime.scaling.min-gain-percent": 1000, "runtime.scaling.cooldown-ms": 1000,
-    }
+    options = BREAKER | FAULTS | {"runtime.breaker.window-ms": 1000}
     node = start_node(options)
     operator = node.client()
 
@@ -114,13 +112,6 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         applied = int(info(operator, "raft")["raft_applied_index"])
         fault = operator.command("FAULT.INJECT", "slow-disk", 1500)
         assert not isinstance(fault, RespError), fault
-
-        configure("scaling.storage-response-high-us", 40000)
-        wait_until("storage grows", lambda: runtime(operator)["storage_grown"] != before["storage_grown"])
-        wait_until("the growth is taken back", lambda: any(
-            name.startswith("storage_resize_") and "failed-growth" in line for name, line in runtime(operator).items()))
-        assert runtime(operator)["storage_failed_growths"] != before["storage_failed_growths"]
-        wait_until("storage comes first", lambda: runtime(operator)["scaling_storage_first"] == "1")
 
         configure("breaker.timeout-low-ms", 250)
         seen = wait_until("a breaker opens", lambda: transitions(operator))
@@ -139,7 +130,7 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         assert loads["high"].refusals == 0 and states(operator)[0] == "closed"
         # An operator can connect and act although the breaker of that level is open.
         with at_priority(node, "low") as low:
-            wait_until("low refuses", lambda: refused(low.command("GET", "k"), "low"))
+            wait_until("low refuses", lambda: refused(low.command("SET", "k", 1), "low"))
             assert low.command("PING") == "PONG"
             assert isinstance(low.command("CONFIG", "GET", "port"), list)
             assert low.command("CLIENT", "PRIORITY", "high") == "OK"
@@ -175,8 +166,8 @@ def open_low(server, operator):
 
 
 @pytest.mark.smoke
-def test_an_open_breaker_refuses_data_commands_only(start_node):
-    """An open level refuses data commands at once without running them, and aborts EXEC. Connection commands and other
+def test_an_open_log_circuit_refuses_only_writes(start_node):
+    """An open level refuses writes at once without running them, and aborts EXEC. Reads, connection commands and other
     levels still work, and CONFIG SET closes the breaker.
     """
     options = BREAKER | FAULTS | {"runtime.breaker.open-ms": 3600000}
@@ -190,14 +181,16 @@ def test_an_open_breaker_refuses_data_commands_only(start_node):
     digest = operator.command("DEBUG", "DIGEST")
     keys = low.pipeline([("SET", "a", 1), ("GET", "a"), ("KEYS", "*"), ("PING",), ("INCR", "a"),
                          ("ECHO", "hi"), ("CLIENT", "ID"), ("WATCH", "a"), ("SELECT", 0), ("NOSUCH",)])
-    for i in (0, 1, 2, 4, 7):
-        assert refused(keys[i], "low"), (i, keys[i])
+    assert refused(keys[0], "low") and refused(keys[4], "low"), keys
+    assert (keys[1], keys[2], keys[7]) == (None, [b"k"], "OK")
+    assert refused(low.command("EVAL", "redis.call('SET', 'a', 1)", 0), "low")
+    assert refused(low.command("ONCE", "id", 60, "INCR", "a"), "low")
     assert keys[3] == "PONG" and keys[5] == b"hi" and isinstance(keys[6], int) and keys[8] == "OK"
     assert keys[9].startswith("ERR unknown command"), keys[9]
     assert low.command("SET", "a").startswith("ERR wrong number"), "an error of its own comes first"
 
     replies = low.pipeline([("MULTI",), ("SET", "a", 1), ("PING",), ("EXEC",), ("DISCARD",)])
-    assert replies[0] == "OK" and refused(replies[1], "low") and replies[2] == "QUEUED", replies
+    assert replies[:3] == ["OK", "QUEUED", "QUEUED"], replies
     assert replies[3].startswith("EXECABORT") and replies[4].startswith("ERR DISCARD without"), replies
     aborted = queued.command("EXEC")
     assert aborted.startswith("EXECABORT Transaction discarded because of: TRYAGAIN"), aborted
@@ -206,7 +199,7 @@ def test_an_open_breaker_refuses_data_commands_only(start_node):
 
     assert operator.command("SET", "b", 1) == "OK", "other levels do not notice"
     figures = runtime(operator)
-    assert int(figures["breaker_low_refused"]) >= 7 and figures["breaker_normal_refused"] == "0", figures
+    assert int(figures["breaker_low_refused"]) >= 6 and figures["breaker_normal_refused"] == "0", figures
     assert operator.command("CONFIG", "SET", "runtime.breaker.enabled", "no") == "OK"
     assert low.command("SET", "a", 1) == "OK"
     assert transitions(operator)[-1] == ("low", "open", "closed", "switched-off"), transitions(operator)
@@ -218,7 +211,7 @@ def test_an_open_breaker_refuses_data_commands_only(start_node):
 def test_intentional_waits_are_not_failures(start_node):
     """WAIT, DEBUG SLEEP and CLIENT PAUSE exceed every timeout, and open no breaker."""
     # The concurrent writes must stay far below the limits, and the three commands far above them.
-    options = BREAKER | {"runtime.breaker.timeout-normal-ms": 500, "runtime.breaker.queue-deadline-normal-ms": 500,
+    options = BREAKER | {"runtime.breaker.timeout-normal-ms": 500,
                          "runtime.breaker.min-failures": 1, "raft.fsync": "no"}
     node = start_node(options)
     operator = node.client()
@@ -237,29 +230,109 @@ def test_intentional_waits_are_not_failures(start_node):
         assert client.read() == "OK"
     assert states(operator) == ("closed",) * 3, transitions(operator)
     for level in ("high", "normal", "low"):
-        for kind in ("storage", "timeout", "queue"):
+        for kind in ("storage", "timeout", "abandoned"):
             assert runtime(operator)[f"breaker_{level}_failures_{kind}"] == "0", (level, kind)
 
 
-def test_missed_queue_deadlines_open_the_breaker(start_node):
-    """Low work that misses its deadline while it waits for a busy worker opens Low, but is still answered."""
-    options = BREAKER | {"runtime.breaker.queue-deadline-low-ms": 100, "runtime.storage-threads-max": 1}
-    node = start_node(options)
-    operator = node.client()
-    sleeper = node.client()
+def test_long_waits_for_a_worker_open_only_that_circuit(start_node):
+    node = start_node(BREAKER | {"runtime.breaker.timeout-low-ms": 50, "runtime.breaker.open-ms": 3600000,
+                                 "runtime.storage-threads-max": 1})
     low = [at_priority(node, "low") for _ in range(10)]
-    sleeper.send(b"DEBUG SLEEP 0.5\r\n")
-    assert operator.command("PING") == "PONG", "answered by the loop, which has read the sleeper's socket"
-    for client in low:
-        client.send(b"KEYS none\r\n")
-    for client in low:
-        reply = client.read()
-        assert reply == [] or refused(reply, "low"), reply
-    wait_until("low opens", lambda: runtime(operator)["breaker_low_opened"] == "1")
-    assert int(runtime(operator)["breaker_low_failures_queue"]) >= 8, runtime(operator)
-    assert states(operator)[:2] == ("closed", "closed")
-    for client in low:
-        client.close()
+    ok(node.command("RPUSH", "list", *range(5000)))
+    with busy_worker(node) as operator:
+        for client in low:
+            client.send(b"KEYS none\r\n")
+        wait_until("low opens", lambda: runtime(operator)["breaker_low_workers"] == "open")
+        assert states(operator)[:2] == ("closed", "closed")
+        with at_priority(node, "low") as other:
+            assert refused(other.command("KEYS", "*"), "low") and refused(other.command("SORT", "list"), "low")
+            assert other.pipeline([("SET", "k", 1), ("GET", "k")]) == ["OK", b"1"]
+    assert all(client.read() == [] for client in low), "those that had begun to wait are answered"
+
+
+def test_workers_drop_the_reads_of_clients_that_have_left(start_node):
+    node = start_node({"runtime.storage-threads-max": 1})
+    left, half_closed, writer = node.client(), node.client(), node.client()
+    with busy_worker(node) as operator:
+        half_closed.send(b"KEYS none\r\n")
+        half_closed.sock.shutdown(socket.SHUT_WR)
+        left.send(b"KEYS none\r\n")
+        writer.send(encode("MSET", *range(20_000)))
+        wait_until("all wait", lambda: [runtime(operator)[f"queue_{p}"] for p in ("low", "normal")] == ["2", "1"])
+        time.sleep(PATIENCE)
+        left.close()
+        writer.close()
+        wait_until("both are counted", lambda: [runtime(operator)[f"breaker_{p}_failures_abandoned"]
+                                                for p in ("low", "normal")] == ["1", "1"])
+    assert half_closed.read() == []
+    wait_until("the write has run", lambda: node.command("EXISTS", 0))
+    wait_until("the queue is empty", lambda: runtime(operator)["queue_low"] == "0")
+    assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
+
+
+def abandon_writes(servers, until, priority="normal"):
+    """Sends 200 writes a second, each on a connection that is closed if no reply comes within PATIENCE."""
+    waiting = collections.deque()
+
+    def step():
+        for server in servers:
+            with contextlib.suppress(OSError):
+                connection = socket.create_connection(("127.0.0.1", server.port))
+                connection.sendall(encode("CLIENT", "PRIORITY", priority) + encode("INCR", "n"))
+                waiting.append((time.monotonic(), connection))
+        while waiting and time.monotonic() - waiting[0][0] > PATIENCE:
+            waiting.popleft()[1].close()
+        return until()
+    try:
+        wait_until("the writers are done", step, pause=0.005)
+    finally:
+        for _, connection in waiting:
+            connection.close()
+
+
+def test_impatient_clients_open_the_default_breaker_when_writes_hang(start_node):
+    node = start_node(REAL_FAULTS)
+    operator = node.client()
+    fault = operator.command("FAULT.INJECT", "slow-disk", 1500)
+    ok(operator.command("SET", "k", 1))  # From now on the log thread syncs, and not the loop.
+    abandon_writes([node], lambda: runtime(operator)["breaker_normal_opened"] != "0")
+    assert transitions(operator)[0][3] == "failures" and operator.command("GET", "k") == b"1"
+    assert operator.command("FAULT.CLEAR", fault) == 1
+    wait_until("it closes", lambda: operator.command("SET", "k", 2) == "OK" and states(operator)[1] == "closed")
+
+
+@pytest.mark.parametrize("event", ["kill", "pause", "stop"])
+def test_a_failover_opens_no_breaker(start_cluster, event):
+    cluster = start_cluster({"raft.election-timeout-min-ms": 1500, "raft.election-timeout-max-ms": 2000})
+    leader, followers = cluster.wait_serving(), cluster.followers()
+    getattr(leader, event)()
+    abandon_writes(followers, lambda: any(info(node.client(), "raft")["raft_role"] == "leader" for node in followers))
+    for node in followers:
+        wait_until("it takes writes", lambda: node.command("SET", "k", 1) == "OK")
+        assert runtime(node.client())["breaker_low_opened"] == "0"
+    if event == "pause":
+        leader.resume()
+
+
+def test_a_killed_job_and_timeouts_of_blpop_open_no_breaker(start_node):
+    node = start_node({"runtime.storage-threads-max": 1})
+    job, blocked = [node.client() for _ in range(30)], [node.client() for _ in range(30)]
+    with busy_worker(node) as operator:
+        for reader, popper in zip(job, blocked):
+            reader.send(b"KEYS none\r\n")
+            popper.send(b"BLPOP none 0\r\n")
+        wait_until("all wait", lambda: runtime(operator)["queue_low"] == "30")
+        time.sleep(PATIENCE)
+        node.pause()  # A killed process closes all its connections at once.
+        for reader in job:
+            reader.close()
+        node.resume()
+        for popper in blocked:
+            popper.close()
+            time.sleep(0.015)
+        wait_until("the job is counted", lambda: runtime(operator)["breaker_low_failures_abandoned"] == "30")
+        wait_until("the others have left", lambda: info(operator, "clients")["blocked_clients"] == "0")
+        assert runtime(operator)["breaker_low_opened"] == runtime(operator)["breaker_normal_failures_abandoned"] == "0"
 
 
 def test_failures_of_high_open_all(start_node):
@@ -273,7 +346,7 @@ def test_failures_of_high_open_all(start_node):
         wait_until("all open", lambda: states(operator) == ("open",) * 3)
         wait_condition(node, "overloaded")
         wait_until("high is refused", lambda: loads["high"].refusals > 0)
-        assert refused(normal.command("GET", "k"), "normal")
+        assert refused(normal.command("SET", "k", 2), "normal") and normal.command("GET", "k") == b"1"
         assert transitions(operator)[:3] == [("high", "closed", "open", "failures"),
                                              ("normal", "closed", "open", "level-above"),
                                              ("low", "closed", "open", "level-above")], transitions(operator)
@@ -318,14 +391,14 @@ class Repeater:
 
 @pytest.mark.slow
 def test_weights_starve_nobody(start_node):
-    """With one worker and too much High work, Low gets almost nothing until the policy is set to weighted."""
-    options = {"runtime.storage-threads-max": 1, "raft.fsync": "no"}
+    """With one worker and too much Normal work, Low gets its floor, and then its weight."""
+    options = {"runtime.storage-threads-max": 1, "raft.fsync": "no", "runtime.priority.weight-normal": 3}
     node = start_node(options)
     operator = node.client()
     operator.command("CLIENT", "PRIORITY", "high")
     # The queued work must last while this process, which refills the queues, is descheduled.
     sleep = ("DEBUG", "SLEEP", "0.004")
-    high, low = Repeater(node, "high", 48, sleep), Repeater(node, "low", 48, sleep)
+    high, low = Repeater(node, "normal", 48, sleep), Repeater(node, "low", 48, sleep)
 
     def share_of_low():
         wait_until("high runs", lambda: high.failure or high.done > 50)
@@ -333,6 +406,7 @@ def test_weights_starve_nobody(start_node):
         wait_until("high continues", lambda: high.failure or high.done > begin[0] + 400)
         return (low.done - begin[1]) / (high.done - begin[0])
 
+    assert operator.command("CONFIG", "SET", "runtime.priority.scheduling", "strict") == "OK"
     strict = share_of_low()
     assert operator.command("CONFIG", "SET", "runtime.priority.scheduling", "weighted") == "OK"
     weighted = share_of_low()
@@ -341,7 +415,7 @@ def test_weights_starve_nobody(start_node):
     high.finish()
     low.finish()
     # First a third by weight, and then an equal share.
-    assert strict < 0.1 < 0.2 < weighted < 0.6 < even, (strict, weighted, even)
+    assert 0.03 < strict < 0.1 < 0.2 < weighted < 0.6 < even, (strict, weighted, even)
 
 
 @pytest.mark.smoke

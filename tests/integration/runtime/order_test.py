@@ -1,30 +1,13 @@
 """Requests of one priority run in the order of their arrival, on several net loops and through a full queue."""
-import contextlib
-import socket
-
 import pytest
 
 from testing.resp import encode, info, ok
 from testing.wait import wait_until
+from testing.workers import busy_worker
 
 CAPACITY = 16
 OPTIONS = {"runtime.storage-threads-max": 1, "runtime.network-threads-min": 2, "runtime.breaker.enabled": "no",
            "runtime.priority.queue-low": CAPACITY, "slowlog-log-slower-than": 0, "slowlog-max-len": 100_000}
-
-
-@contextlib.contextmanager
-def busy_worker(node):
-    """Occupies the only worker with a MIGRATE whose target stays silent. Yields a client of the reserve worker."""
-    operator, mover = node.client(), node.client()
-    ok(operator.command("CLIENT", "PRIORITY", "high"))
-    ok(mover.command("SET", "a", 1))
-    with socket.create_server(("127.0.0.1", 0)) as target:
-        target.settimeout(60)
-        mover.send(encode("MIGRATE", *target.getsockname(), "a", 0, 600_000))
-        connection = target.accept()[0]
-    with connection:
-        yield operator
-    mover.read()
 
 
 def pending(operator):
@@ -35,7 +18,7 @@ def pending(operator):
 def queue_up(operator, clients):
     for i, client in enumerate(clients):
         client.send(encode("KEYS", i))
-        expected = (min(i + 1, CAPACITY), max(i + 1 - CAPACITY, 0))
+        expected = (i + 1, max(i + 1 - CAPACITY, 0))
         wait_until(f"request {i} has arrived", lambda: pending(operator) == expected)
 
 
@@ -78,13 +61,13 @@ def test_a_slow_request_does_not_pass_a_fast_one(start_node):
     assert sum(get_runs_first() for _ in range(9)) >= 5
 
 
-def test_a_killed_client_stops_waiting_for_room(start_node):
+def test_the_read_of_a_killed_client_is_dropped(start_node):
     node = start_node(OPTIONS)
     clients = [node.client() for _ in range(CAPACITY + 2)]
     victim = clients[CAPACITY].command("CLIENT", "ID")
     with busy_worker(node) as operator:
         queue_up(operator, clients)
         assert operator.command("CLIENT", "KILL", "ID", victim) == 1
-        wait_until("only the other one waits", lambda: pending(operator) == (CAPACITY, 1))
+        wait_until("it is closed", lambda: operator.command("CLIENT", "LIST", "ID", victim) == b"")
     assert clients[-1].read() == []
     assert executed(operator) == [str(i) for i in range(CAPACITY + 2) if i != CAPACITY]

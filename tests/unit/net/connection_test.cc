@@ -162,6 +162,30 @@ TEST_F(ConnectionTest, TakenInputStaysValid) {
   ASSERT_TRUE(Eventually([&] { return taker.closed == 2; }));
 }
 
+TEST_F(ConnectionTest, ASlicedPriorityIsReadOnlyInItsTurn) {
+  using scheduler::Priority;
+  auto& echo = New();
+  Connection* connection = nullptr;
+  Client low = Connect(&echo, &connection);
+  Client normal = Connect(&echo);
+  OnLoop(loop_, [&] { connection->SetPriority(Priority::kLow); });
+  for (int round = 0; round < 2; ++round) {
+    ASSERT_TRUE(low.Send("low\n"));
+    ASSERT_TRUE(normal.Send("normal\n"));
+    EXPECT_EQ(normal.Receive(7), "normal\n");
+    OnLoop(loop_, [&] {
+      EXPECT_EQ(loop_.waiting_priorities(), SetOf(Priority::kLow));
+      EXPECT_TRUE(loop_.ReadNext(Priority::kLow));
+      EXPECT_FALSE(loop_.ReadNext(Priority::kLow));
+    });
+    EXPECT_EQ(low.Receive(4), "low\n");
+  }
+  ASSERT_TRUE(low.Send("never read\n"));
+  OnLoop(loop_, [&] { connection->Close({}); });
+  ASSERT_TRUE(Eventually([&] { return echo.closed == 1; }));
+  OnLoop(loop_, [&] { EXPECT_EQ(loop_.waiting_priorities(), 0u); });
+}
+
 // The buffer for a large value grows with the bytes received, and ends at the value's size.
 TEST_F(ConnectionTest, BufferGrowsWithReceivedBytes) {
   constexpr size_t kValue = 40 << 20;

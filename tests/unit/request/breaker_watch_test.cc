@@ -1,142 +1,107 @@
 #include <gtest/gtest.h>
 
 #include <array>
-#include <vector>
+#include <optional>
 
+#include "base/clock.h"
 #include "request/breaker.h"
 
 namespace kiwi::request {
 namespace {
 
 using scheduler::BreakerState;
-using scheduler::FailureKind;
 using scheduler::Priority;
-constexpr int64_t kNsPerMs = 1'000'000;
-
-BreakerSettings Settings() {
-  BreakerSettings settings;
-  settings.circuit = {.window_ms = 1000,
-                      .min_failures = 3,
-                      .failure_percent = 50,
-                      .open_ms = 500,
-                      .probe_count = 1};
-  settings.timeout_ms = {0, 400, 200, 100};
-  return settings;
-}
-
-TEST(BreakerLimits, QueueDeadlineIsHalfOfTimeoutUnlessSet) {
-  BreakerSettings settings = Settings();
-  Breaker breaker(settings);
-  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kLow), 50 * kNsPerMs);
-  settings.timeout_ms = {0, 400, 600, 100};
-  settings.queue_deadline_ms = {0, 0, 0, 70};
-  breaker.SetSettings(settings, 0);
-  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kNormal), 300 * kNsPerMs);
-  EXPECT_EQ(breaker.queue_deadline_ns(scheduler::Priority::kLow), 70 * kNsPerMs);
-}
+using Failures = std::array<uint64_t, scheduler::kFailureKinds>;  // storage, timeout, abandoned
 
 class BreakerWatchTest : public ::testing::Test {
  protected:
-  void Begin(WatchedBatch& batch, Priority level, int64_t at_ms) {
-    batch.since_ns = at_ms * kNsPerMs;
-    batch.level = level;
-    watch_.Begin(batch);
+  // Breaker::Admit reads the real clock, so the test's time starts ahead of it.
+  int64_t At(int64_t ms) const { return origin_ns_ + ms * kNsPerMs; }
+  void Wait(WatchedBatch& batch, Circuit circuit, int64_t at_ms) {
+    watch_.Begin(batch, Priority::kLow, At(at_ms));
+    batch.BeginWait(circuit, At(at_ms));
   }
-  void End(WatchedBatch& batch, BatchEnd end, int64_t at_ms) {
-    watch_.End(batch, end, at_ms * kNsPerMs);
+  void Finish(WatchedBatch& batch, Circuit circuit, int64_t at_ms) {
+    batch.EndWait(circuit, At(at_ms));
+    watch_.End(batch, At(at_ms));
   }
-  scheduler::BreakerCounts Totals(Priority level, int64_t at_ms) {
-    watch_.Sweep(at_ms * kNsPerMs);
-    return breaker_.Status(at_ms * kNsPerMs).levels[static_cast<size_t>(level)].totals;
+  BreakerStatus::Level Low(int64_t at_ms) {
+    watch_.Sweep(At(at_ms));
+    return breaker_.Status(At(at_ms)).levels.back();
   }
-  BreakerState State(Priority level) {
-    return breaker_.Status(0).levels[static_cast<size_t>(level)].state;
+  void OpenLog() {
+    for (WatchedBatch& batch : batches_) Wait(batch, Circuit::kLog, 0);
+    ASSERT_EQ(Low(401).state, BreakerState::kOpen);
+    for (WatchedBatch& batch : batches_) Finish(batch, Circuit::kLog, 402);
   }
 
-  Breaker breaker_{Settings()};
+  const int64_t origin_ns_ = SystemClock().MonotonicNs() + 3'600'000 * kNsPerMs;
+  bool has_leader_ = true;
+  bool stalled_ = false;
+  std::optional<Priority> shed_;
+  Breaker breaker_{
+      {.circuit = {.min_failures = 2, .probe_count = 1}, .timeout_ms = {0, 400, 400, 400}},
+      {.has_leader = [this](int64_t) { return has_leader_; },
+       .stalled = [this] { return stalled_; },
+       .shed = [this](Priority highest) { shed_ = highest; }}};
   BreakerWatch watch_{&breaker_};
+  std::array<WatchedBatch, 2> batches_;
+  WatchedBatch& batch_ = batches_[0];
 };
 
-TEST_F(BreakerWatchTest, CountsOutcomesByKind) {
-  struct Row {
-    BatchEnd end;
-    int64_t after_ms;
-    uint64_t succeeded;
-    std::array<uint64_t, scheduler::kFailureKinds> failures;  // storage, timeout, queue
-  };
-  const std::vector<Row> table = {
-      {BatchEnd::kDone, 100, 1, {0, 0, 0}},          {BatchEnd::kDone, 101, 0, {0, 1, 0}},
-      {BatchEnd::kStorageError, 1, 0, {1, 0, 0}},    {BatchEnd::kStorageError, 101, 0, {1, 0, 0}},
-      {BatchEnd::kQueuedTooLong, 50, 0, {0, 0, 1}},  {BatchEnd::kQueuedTooLong, 101, 0, {0, 1, 0}},
-      {BatchEnd::kProvedNothing, 101, 0, {0, 0, 0}},
-  };
-  for (const Row& row : table) {
-    SCOPED_TRACE(static_cast<int>(row.end) * 1000 + row.after_ms);
-    Breaker breaker(Settings());
-    BreakerWatch watch(&breaker);
-    WatchedBatch batch{.since_ns = 1000 * kNsPerMs, .level = Priority::kLow};
-    watch.Begin(batch);
-    watch.End(batch, row.end, (1000 + row.after_ms) * kNsPerMs);
-    EXPECT_FALSE(batch.watched());
-    watch.Sweep(1200 * kNsPerMs);
-    const auto totals = breaker.Status(0).levels[static_cast<size_t>(Priority::kLow)].totals;
-    EXPECT_EQ(totals.succeeded, row.succeeded);
-    EXPECT_EQ(totals.failures, row.failures);
-  }
+TEST_F(BreakerWatchTest, OnlyTheWaitCountsAndNotTheRun) {
+  Wait(batch_, Circuit::kWorkers, 0);
+  batch_.EndWait(Circuit::kWorkers, At(1));
+  watch_.OnClientLeft(batch_, At(300));
+  watch_.End(batch_, At(5000));
+  EXPECT_EQ(Low(5000).totals.succeeded, 1u);
+  EXPECT_EQ(Low(5000).totals.failed(), 0u);
 }
 
-TEST_F(BreakerWatchTest, HungBatchFailsOnceAtTimeout) {
-  std::vector<WatchedBatch> batches(4);
-  for (size_t i = 0; i < 3; ++i) Begin(batches[i], Priority::kLow, 1000);
-  Begin(batches[3], Priority::kNormal, 1000);
-  EXPECT_EQ(Totals(Priority::kLow, 1100).requests(), 0U);
-  EXPECT_EQ(State(Priority::kLow), BreakerState::kClosed);
-  EXPECT_EQ(Totals(Priority::kLow, 1101).failed(), 3U);
-  EXPECT_EQ(State(Priority::kLow), BreakerState::kOpen) << "although nothing has ended";
-  EXPECT_EQ(Totals(Priority::kNormal, 1101).requests(), 0U) << "its time-out is longer";
-  for (auto& batch : batches) End(batch, BatchEnd::kDone, 1150);
-  EXPECT_EQ(Totals(Priority::kLow, 1200).requests(), 3U) << "its end is not counted again";
-  EXPECT_EQ(Totals(Priority::kNormal, 1200).succeeded, 1U);
+TEST_F(BreakerWatchTest, AHungWaitFailsOnceAndOpensOnlyItsCircuit) {
+  OpenLog();
+  EXPECT_EQ(Low(403).totals.failures, (Failures{0, 2, 0}));
+  EXPECT_EQ(shed_, Priority::kLow);
+  EXPECT_FALSE(breaker_.Admit(Circuit::kLog, Priority::kLow, batch_));
+  EXPECT_TRUE(breaker_.Admit(Circuit::kWorkers, Priority::kLow, batch_));
+  EXPECT_TRUE(breaker_.Admit(Circuit::kLog, Priority::kNormal, batch_));
 }
 
-TEST_F(BreakerWatchTest, BatchesMayEndInAnyOrder) {
-  std::vector<WatchedBatch> batches(5);
-  for (size_t i = 0; i < 5; ++i) Begin(batches[i], Priority::kLow, 1000 + static_cast<int64_t>(i));
-  End(batches[2], BatchEnd::kDone, 1010);
-  End(batches[0], BatchEnd::kDone, 1010);
-  End(batches[4], BatchEnd::kDone, 1010);
-  EXPECT_EQ(Totals(Priority::kLow, 1102).failed(), 1U) << "the second alone is over its time";
-  End(batches[3], BatchEnd::kDone, 1102);
-  EXPECT_EQ(Totals(Priority::kLow, 1102).succeeded, 4U);
+TEST_F(BreakerWatchTest, AClientThatLeavesFailsOnlyAfterWaiting) {
+  for (WatchedBatch& batch : batches_) Wait(batch, Circuit::kLog, 0);
+  watch_.OnClientLeft(batches_[0], At(200));
+  watch_.OnClientLeft(batches_[1], At(300));
+  EXPECT_EQ(Low(300).totals.failures, (Failures{0, 0, 1}));
 }
 
-TEST_F(BreakerWatchTest, HungProbeReopensAndFinishedProbeCloses) {
-  std::vector<WatchedBatch> batches(3);
-  for (auto& batch : batches) Begin(batch, Priority::kLow, 1000);
-  watch_.Sweep(1101 * kNsPerMs);
-  ASSERT_TRUE(breaker_.IsOpen(Priority::kLow));
-  watch_.Sweep(1601 * kNsPerMs);
-  ASSERT_EQ(State(Priority::kLow), BreakerState::kHalfOpen);
-  ASSERT_FALSE(breaker_.IsOpen(Priority::kLow));
-  WatchedBatch probe;
-  Begin(probe, Priority::kLow, 1601);
-  probe.probe = breaker_.Admit(Priority::kLow, true, 1601 * kNsPerMs).probe;
-  ASSERT_NE(probe.probe, 0U);
-  watch_.Sweep(1702 * kNsPerMs);
-  EXPECT_EQ(State(Priority::kLow), BreakerState::kOpen);
+TEST_F(BreakerWatchTest, AWaitThatSpansAFailoverDoesNotCount) {
+  for (WatchedBatch& batch : batches_) Wait(batch, Circuit::kLog, 0);
+  has_leader_ = false;
+  watch_.OnClientLeft(batches_[0], At(300));
+  has_leader_ = true;
+  EXPECT_EQ(Low(500).totals.requests(), 0u);
+}
 
-  watch_.Sweep(2300 * kNsPerMs);
-  Begin(probe, Priority::kLow, 2300);
-  probe.probe = breaker_.Admit(Priority::kLow, true, 2300 * kNsPerMs).probe;
-  End(probe, BatchEnd::kDone, 2310);
-  EXPECT_EQ(State(Priority::kLow), BreakerState::kClosed);
+TEST_F(BreakerWatchTest, AProbeThatDoesNotWaitGivesUpItsPlace) {
+  OpenLog();
+  ASSERT_EQ(Low(1000).state, BreakerState::kHalfOpen);
+  watch_.Begin(batches_[1], Priority::kLow, At(1000));
+  ASSERT_TRUE(breaker_.Admit(Circuit::kLog, Priority::kLow, batches_[1]));
+  EXPECT_FALSE(breaker_.Admit(Circuit::kLog, Priority::kLow, batch_));
+  watch_.Sweep(At(1100));
+  ASSERT_TRUE(breaker_.Admit(Circuit::kLog, Priority::kLow, batch_));
+  Wait(batch_, Circuit::kLog, 1100);
+  Finish(batch_, Circuit::kLog, 1101);
   EXPECT_TRUE(breaker_.all_closed());
 }
 
-TEST_F(BreakerWatchTest, IgnoresEndOfUnwatchedBatch) {
-  WatchedBatch batch;
-  End(batch, BatchEnd::kStorageError, 1000);
-  EXPECT_EQ(Totals(Priority::kNormal, 1000).requests(), 0U);
+TEST_F(BreakerWatchTest, AStalledDiskHoldsTheLogOpen) {
+  stalled_ = true;
+  for (int64_t ms = 0; ms < 2000; ms += 100) EXPECT_EQ(Low(ms).state, BreakerState::kOpen);
+  EXPECT_EQ(Low(2000).opened, 1u);
+  EXPECT_EQ(shed_, Priority::kHigh);
+  stalled_ = false;
+  EXPECT_EQ(Low(2500).state, BreakerState::kHalfOpen);
 }
 
 }  // namespace

@@ -86,6 +86,16 @@ TEST(CircuitBreaker, OpensAsTableSays) {
   }
 }
 
+TEST(CircuitBreaker, ClientsThatLeaveTogetherOpenNothing) {
+  CircuitBreaker breaker(Options());
+  const BreakerCounts left = {.failures = {0, 0, 100}};
+  breaker.Record(kLow, left, 0);
+  breaker.Record(kLow, left, 100);
+  EXPECT_EQ(States(breaker), "ccc");
+  breaker.Record(kLow, left, 200);
+  EXPECT_EQ(States(breaker), "cco");
+}
+
 TEST(CircuitBreaker, CriticalNeverOpens) {
   CircuitBreaker breaker(Options());
   breaker.Record(kCritical, Counts(0, 1000), 100);

@@ -9,13 +9,13 @@ namespace {
 class UniqueTaskTest : public ::testing::Test {
  protected:
   UniqueTask MakeTask() {
-    return {&channel, Priority::kLow, Affinity::kWorkerOnly, [this](UniqueTask& task) {
+    return {&channel, Priority::kLow, [this](UniqueTask& task) {
               ++runs;
               task.Rearm();
             }};
   }
   void RunQueued() {
-    while (Task* task = channel.TryPopForWorker()) task->Run();
+    while (Task* task = channel.TryPop(Priority::kLow)) task->Run();
   }
 
   PriorityChannel channel{ChannelOptions()};
@@ -29,16 +29,6 @@ TEST_F(UniqueTaskTest, MergesRequestsUntilRearmed) {
   RunQueued();
   EXPECT_EQ(runs, 1);
   EXPECT_TRUE(task.Schedule());
-  RunQueued();
-  EXPECT_EQ(runs, 2);
-}
-
-TEST_F(UniqueTaskTest, WaitsForRoomInAFullChannel) {
-  channel.SetCapacity(Priority::kLow, 1);
-  UniqueTask first = MakeTask();
-  UniqueTask second = MakeTask();
-  ASSERT_TRUE(first.Schedule());
-  EXPECT_TRUE(second.Schedule());
   RunQueued();
   EXPECT_EQ(runs, 2);
 }

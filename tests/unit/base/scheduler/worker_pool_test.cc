@@ -25,7 +25,7 @@ class Call final : public Task {
 using testing::Eventually;
 
 TEST(WorkerPool, RunsTasksOnNamedThreads) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "kiwi-worker");
   pool.Resize(2);
   EXPECT_EQ(pool.size(), 2);
@@ -33,7 +33,7 @@ TEST(WorkerPool, RunsTasksOnNamedThreads) {
   std::atomic<int> runs{0};
   Call task([&] { runs.fetch_add(1); });
   for (int i = 0; i < 1000; ++i) {
-    ASSERT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
+    channel.Push(&task, Priority::kNormal);
   }
   EXPECT_TRUE(Eventually([&] { return runs == 1000 && pool.tasks_run() == 1000; }));
   EXPECT_EQ(pool.busy(), 0);
@@ -41,7 +41,7 @@ TEST(WorkerPool, RunsTasksOnNamedThreads) {
 
 TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
   constexpr int kThreadsMax = 1 + WorkerPool::LongWait::kSubstitutesMax;
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
   std::atomic<int> waiting{0};
@@ -52,8 +52,7 @@ TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
     ++waiting;
     proceed.wait();
   });
-  for (int i = 0; i < kThreadsMax; ++i)
-    EXPECT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
+  for (int i = 0; i < kThreadsMax; ++i) channel.Push(&task, Priority::kNormal);
   EXPECT_TRUE(Eventually([&] { return waiting == kThreadsMax; }));
   EXPECT_EQ(pool.alive(), kThreadsMax);
   proceed.count_down();
@@ -62,7 +61,7 @@ TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
 }
 
 TEST(WorkerPool, LeavingThreadFinishesItsTask) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
   std::atomic<bool> inside{false}, proceed{false}, finished{false};
@@ -71,7 +70,7 @@ TEST(WorkerPool, LeavingThreadFinishesItsTask) {
     while (!proceed) std::this_thread::yield();
     finished = true;
   });
-  ASSERT_TRUE(channel.TryPush(&task, Priority::kLow, Affinity::kWorkerOnly));
+  channel.Push(&task, Priority::kLow);
   ASSERT_TRUE(Eventually([&] { return inside.load(); }));
   EXPECT_EQ(pool.busy(), 1);
   pool.Resize(0);  // does not wait for it
@@ -85,7 +84,7 @@ TEST(WorkerPool, LeavingThreadFinishesItsTask) {
 }
 
 TEST(WorkerPool, StopLeavesQueuedTasksAlone) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   Call task([] {});
   {
     WorkerPool pool(&channel, "pool");
@@ -93,7 +92,7 @@ TEST(WorkerPool, StopLeavesQueuedTasksAlone) {
     pool.Stop();
     pool.Stop();
     EXPECT_EQ(pool.alive(), 0);
-    ASSERT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
+    channel.Push(&task, Priority::kNormal);
     pool.Resize(1);
     EXPECT_EQ(pool.alive(), 0) << "a stopped pool stays stopped";
   }
@@ -116,25 +115,25 @@ class Holding {
 };
 
 TEST(WorkerPool, ReserveServesHighWhileWorkersAreBusy) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
   pool.Resize(1);
   pool.SetReserve(true);
   Holding low;
   std::atomic<int> served{0};
   Call high([&] { served.fetch_add(1); });
-  ASSERT_TRUE(channel.TryPush(low.task(), Priority::kLow, Affinity::kWorkerOnly));
+  channel.Push(low.task(), Priority::kLow);
   ASSERT_TRUE(Eventually([&] { return low.Held(); }));
   for (int i = 1; i <= 100; ++i) {
     const Priority priority = i % 2 == 0 ? Priority::kHigh : Priority::kCritical;
-    ASSERT_TRUE(channel.TryPush(&high, priority, Affinity::kWorkerOnly));
+    channel.Push(&high, priority);
     ASSERT_TRUE(Eventually([&] { return served == i; })) << i;
   }
   EXPECT_TRUE(Eventually([&] { return pool.stats().reserve_tasks == 100; }));
   EXPECT_EQ(pool.size(), 1) << "it is not one of the pool's threads";
   // The reserve runs no other tasks.
-  ASSERT_TRUE(channel.TryPush(&high, Priority::kNormal, Affinity::kWorkerOnly));
-  EXPECT_EQ(channel.TryPopUrgent(), nullptr);
+  channel.Push(&high, Priority::kNormal);
+  EXPECT_EQ(channel.Claim(PriorityChannel::kUrgent).task, nullptr);
   EXPECT_EQ(served, 100);
   low.LetGo();
   EXPECT_TRUE(Eventually([&] { return served == 101; }));
@@ -144,7 +143,7 @@ TEST(WorkerPool, ReserveServesHighWhileWorkersAreBusy) {
 
 // CONFIG SET makes this call, and may itself run on the reserve worker.
 TEST(WorkerPool, ReserveCanStopAndRestartItself) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
   pool.SetReserve(true);
   std::atomic<int> runs{0};
@@ -158,13 +157,13 @@ TEST(WorkerPool, ReserveCanStopAndRestartItself) {
     runs.fetch_add(1);
   });
   for (int i = 1; i <= 20; ++i) {
-    ASSERT_TRUE(channel.TryPush(&go_and_come, Priority::kHigh, Affinity::kWorkerOnly));
+    channel.Push(&go_and_come, Priority::kHigh);
     ASSERT_TRUE(Eventually([&] { return runs == i; }));
   }
-  ASSERT_TRUE(channel.TryPush(&go, Priority::kHigh, Affinity::kWorkerOnly));
+  channel.Push(&go, Priority::kHigh);
   ASSERT_TRUE(Eventually([&] { return runs == 21; }));
   pool.SetReserve(true);
-  ASSERT_TRUE(channel.TryPush(&go_and_come, Priority::kHigh, Affinity::kWorkerOnly));
+  channel.Push(&go_and_come, Priority::kHigh);
   EXPECT_TRUE(Eventually([&] { return runs == 22; }));
   EXPECT_TRUE(Eventually([&] { return pool.stats().reserve_tasks == 22; }));
 }
@@ -178,10 +177,10 @@ TEST(WorkerPool, LongTaskWakesReserveForUrgentTasks) {
   Call high([&] { served.fetch_add(1); });
   WorkerPool pool(&channel, "pool");
   pool.SetReserve(true);
-  ASSERT_TRUE(channel.TryPush(first.task(), Priority::kHigh, Affinity::kWorkerOnly));
+  channel.Push(first.task(), Priority::kHigh);
   ASSERT_TRUE(Eventually([&] { return first.Held(); })) << "without workers, the reserve takes it";
-  ASSERT_TRUE(channel.TryPush(second.task(), Priority::kHigh, Affinity::kWorkerOnly));
-  ASSERT_TRUE(channel.TryPush(&high, Priority::kHigh, Affinity::kWorkerOnly));
+  channel.Push(second.task(), Priority::kHigh);
+  channel.Push(&high, Priority::kHigh);
   pool.Resize(1);  // it takes the second one
   ASSERT_TRUE(Eventually([&] { return second.Held(); }));
   EXPECT_EQ(served, 0);
@@ -190,20 +189,8 @@ TEST(WorkerPool, LongTaskWakesReserveForUrgentTasks) {
   second.LetGo();
 }
 
-TEST(WorkerPool, ReserveTakesOnlyCriticalUnderWeights) {
-  ChannelOptions options;
-  options.weighted = true;
-  PriorityChannel channel(options);
-  Call task([] {});
-  ASSERT_TRUE(channel.TryPush(&task, Priority::kHigh, Affinity::kWorkerOnly));
-  EXPECT_EQ(channel.TryPopUrgent(), nullptr);
-  ASSERT_TRUE(channel.TryPush(&task, Priority::kCritical, Affinity::kWorkerOnly));
-  EXPECT_EQ(channel.TryPopUrgent(), &task);
-  EXPECT_EQ(channel.TryPopForWorker(), &task);
-}
-
 TEST(WorkerPool, CountsThreadTime) {
-  PriorityChannel channel{{}};
+  PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
   pool.Resize(2);
   ASSERT_TRUE(Eventually([&] { return pool.stats().alive_thread_ns > 2'000'000; }));
@@ -227,9 +214,8 @@ TEST(WorkerPool, ResizedUnderLoadLosesNothing) {
   std::thread producer([&] {
     for (int i = 0; i < kTasks; ++i) {
       const Priority p = i % 2 == 0 ? Priority::kNormal : Priority::kLow;
-      const Affinity a = i % 3 == 0 ? Affinity::kAny : Affinity::kWorkerOnly;
-      while (!channel.TryPush(&task, p, a)) std::this_thread::yield();
-      if (a == Affinity::kAny) channel.WakeWorkers(1);
+      while (channel.full(p)) std::this_thread::yield();
+      channel.Push(&task, p);
     }
     pushing = false;
   });

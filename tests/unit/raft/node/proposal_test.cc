@@ -20,6 +20,10 @@ class Named final : public Proposal {
   Priority priority() const override { return priority_; }
   bool slow() const override { return false; }
   bool bulk() const override { return bulk_; }
+  int64_t cost_ns() const override {
+    return static_cast<int64_t>(records_.size()) * scheduler::kSliceNs;
+  }
+  bool sheddable() const override { return records_.front() != 'x'; }
   void Failed(ProposalError) override {}
 
  private:
@@ -37,9 +41,9 @@ class ProposalQueueTest : public ::testing::Test {
   }
   // Takes one entry's proposals, and returns their names in order.
   std::string Take(size_t max_bytes, ProposalQueue::Bulk bulk = ProposalQueue::Bulk::kTake,
-                   size_t lower_max = SIZE_MAX) {
+                   const LogWindow::Room& room = {}) {
     std::vector<Proposal*> taken;
-    lower_waits_ = queue_.Take(max_bytes, bulk, &taken, lower_max).lower_waits;
+    blocked_ = queue_.Take(max_bytes, bulk, &taken, room).blocked;
     std::string names;
     for (const Proposal* proposal : taken) names += proposal->records().front();
     return names;
@@ -47,7 +51,7 @@ class ProposalQueueTest : public ::testing::Test {
 
   ProposalQueue queue_;
   std::deque<Named> proposals_;
-  bool lower_waits_ = false;
+  scheduler::PrioritySet blocked_ = 0;
 };
 
 TEST_F(ProposalQueueTest, StrictTakesHigherLevelsFirst) {
@@ -60,51 +64,47 @@ TEST_F(ProposalQueueTest, StrictTakesHigherLevelsFirst) {
   EXPECT_TRUE(queue_.empty());
 }
 
-TEST_F(ProposalQueueTest, ThrottlesLowerPriorities) {
+TEST_F(ProposalQueueTest, LimitedPrioritiesShareTheRoom) {
   constexpr auto kTake = ProposalQueue::Bulk::kTake;
-  Push("abc", Priority::kNormal, 10);
-  EXPECT_EQ(Take(100, kTake, 0), "abc") << "none has been higher";
-  EXPECT_FALSE(lower_waits_);
-  Push("h", Priority::kHigh);
-  Push("abc", Priority::kNormal, 10);
-  Push("l", Priority::kLow, 10);
-  EXPECT_EQ(Take(100, kTake, 0), "h");
-  EXPECT_TRUE(lower_waits_);
-  EXPECT_FALSE(queue_.Has(kTake, /*only_urgent=*/true));
+  constexpr auto kLow = SetOf(Priority::kLow);
+  Push("n", Priority::kNormal);
+  Push("abcd", Priority::kLow);
+  EXPECT_EQ(Take(100, kTake, {.limited = kLow}), "n");
+  EXPECT_FALSE(queue_.Has(kTake, blocked_));
   EXPECT_TRUE(queue_.Has(kTake));
-  EXPECT_EQ(Take(100, kTake, 11), "ab") << "at least one if there is any room";
-  EXPECT_TRUE(lower_waits_);
-  EXPECT_EQ(Take(100), "cl");
-  EXPECT_FALSE(lower_waits_);
-  queue_.SetScheduling(true, {0, 3, 2, 1});
-  Push("h", Priority::kHigh);
-  Push("l", Priority::kLow, 10);
-  EXPECT_EQ(Take(100, kTake, 0), "hl") << "weights give each its share";
+  EXPECT_EQ(Take(100, kTake, {.limited = kLow, .cost_ns = 1}), "a") << "one always fits";
+  EXPECT_EQ(Take(100, kTake, {.limited = kLow, .cost_ns = 2 * scheduler::kSliceNs}), "bc");
+  EXPECT_EQ(Take(100, kTake, {.limited = kLow, .cost_ns = 1, .held = kLow}), "");
+  EXPECT_EQ(Take(100), "d");
+  EXPECT_EQ(blocked_, 0u);
 }
 
-TEST_F(ProposalQueueTest, WeightsShareAnEntry) {
-  queue_.SetScheduling(true, {0, 3, 2, 1});
-  Push("hhhhhhhhhhhh", Priority::kHigh);
-  Push("nnnnnnnnnnnn", Priority::kNormal);
-  Push("llllllllllll", Priority::kLow);
-  for (int i = 0; i < 3; ++i) {
-    const std::string entry = Take(6);
-    EXPECT_EQ(std::count(entry.begin(), entry.end(), 'h'), 3) << entry;
-    EXPECT_EQ(std::count(entry.begin(), entry.end(), 'n'), 2) << entry;
-    EXPECT_EQ(std::count(entry.begin(), entry.end(), 'l'), 1) << entry;
-  }
-  Push("c", Priority::kCritical);
-  EXPECT_EQ(Take(6).front(), 'c') << "Critical is always first";
+TEST_F(ProposalQueueTest, WeightsShareTheEntries) {
+  queue_.SetScheduling({.weighted = true});
+  Push(std::string(100, 'h'), Priority::kHigh);
+  Push(std::string(100, 'l'), Priority::kLow);
+  std::string entries;
+  for (int i = 0; i < 10; ++i) entries += Take(8);
+  EXPECT_NEAR(static_cast<double>(std::ranges::count(entries, 'l')), 20, 1) << entries;
 }
 
-TEST_F(ProposalQueueTest, SkippedLargeProposalStartsNextEntry) {
-  queue_.SetScheduling(true, {0, 3, 2, 1});
+TEST_F(ProposalQueueTest, APromotedProposalThatDoesNotFitStartsTheNextEntry) {
+  queue_.SetScheduling({.weighted = true});
   Push("L", Priority::kLow, 90);
   Push("hhhhhhhhh", Priority::kHigh, 20);
-  std::string entries;
-  for (int i = 0; i < 4; ++i) entries += Take(100) + " ";
-  EXPECT_NE(entries.find(" L"), std::string::npos) << entries;
-  EXPECT_TRUE(queue_.empty()) << entries;
+  EXPECT_EQ(Take(100), "h");
+  EXPECT_EQ(Take(100), "L");
+}
+
+TEST_F(ProposalQueueTest, ShedsOnlySheddableProposalsOfOpenPriorities) {
+  Push("h", Priority::kHigh);
+  Push("nx", Priority::kNormal);
+  Push("l", Priority::kLow);
+  std::vector<Proposal*> shed;
+  queue_.TakeSheddable(Priority::kNormal, &shed);
+  EXPECT_EQ(shed.size(), 2u);
+  EXPECT_EQ(Take(100), "hx");
+  EXPECT_TRUE(queue_.empty());
 }
 
 TEST_F(ProposalQueueTest, BulkYieldsButIsNotStarved) {

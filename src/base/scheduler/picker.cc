@@ -1,0 +1,41 @@
+#include "base/scheduler/picker.h"
+
+#include <algorithm>
+#include <bit>
+
+namespace kiwi::scheduler {
+
+void Picker::SetPolicy(const SchedulingPolicy& policy) {
+  policy_ = policy;
+  initial_credit_ns_ = policy.weighted ? 0 : -kGraceNs * policy.floor_percent / 100;
+  credit_ns_.fill(initial_credit_ns_);
+}
+
+Picker::Turn Picker::Pick(PrioritySet waiting) {
+  const auto highest = static_cast<size_t>(std::countr_zero(waiting));
+  for (size_t level = highest + 1; highest != 0 && level < kPriorityCount; ++level) {
+    if ((waiting >> level & 1) == 0 || credit_ns_[level] <= 0) continue;
+    credit_ns_[level] -= kSliceNs;
+    return {.priority = static_cast<Priority>(level), .promoted = true};
+  }
+  credit_ns_[highest] = initial_credit_ns_;
+  return {.priority = static_cast<Priority>(highest)};
+}
+
+void Picker::Charge(Turn turn, int64_t ns, PrioritySet waiting) {
+  if (turn.priority == Priority::kCritical) return;
+  if (turn.promoted) credit_ns_[static_cast<size_t>(turn.priority)] += kSliceNs - ns;
+  waiting |= SetOf(turn.priority);
+  int total = 0;
+  for (size_t level = 1; level < kPriorityCount; ++level)
+    total += (waiting >> level & 1) != 0 ? policy_.weights[level] : 0;
+  for (auto level = static_cast<size_t>(Priority::kNormal); level < kPriorityCount; ++level) {
+    int64_t& credit = credit_ns_[level];
+    credit +=
+        policy_.weighted ? ns * policy_.weights[level] / total : ns * policy_.floor_percent / 100;
+    // A priority that does not wait pays off its debt, but saves nothing.
+    if ((waiting >> level & 1) == 0) credit = std::min(credit, initial_credit_ns_);
+  }
+}
+
+}  // namespace kiwi::scheduler

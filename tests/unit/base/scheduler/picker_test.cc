@@ -1,0 +1,64 @@
+#include "base/scheduler/picker.h"
+
+#include <gtest/gtest.h>
+
+#include <array>
+
+namespace kiwi::scheduler {
+namespace {
+
+using enum Priority;
+constexpr PrioritySet kClients = SetOf(kHigh) | SetOf(kNormal) | SetOf(kLow);
+
+// Serves `waiting` for ten seconds, and returns the share of each priority.
+std::array<double, kPriorityCount> Shares(const SchedulingPolicy& policy, PrioritySet waiting,
+                                          int64_t low_turn_ns = kSliceNs) {
+  constexpr int64_t kTotalNs = 10'000'000'000;
+  Picker picker;
+  picker.SetPolicy(policy);
+  std::array<double, kPriorityCount> shares = {};
+  for (int64_t now = 0; now < kTotalNs;) {
+    const Picker::Turn turn = picker.Pick(waiting);
+    const int64_t ns = turn.priority == kLow ? low_turn_ns : kSliceNs;
+    picker.Charge(turn, ns, waiting);
+    shares[static_cast<size_t>(turn.priority)] += static_cast<double>(ns) / kTotalNs;
+    now += ns;
+  }
+  return shares;
+}
+
+TEST(Picker, EveryPriorityGetsItsFloorWhateverTheLengthOfItsTurns) {
+  for (const int64_t low_turn_ns : {20'000, 500'000, 30'000'000}) {
+    const auto shares = Shares({}, kClients, low_turn_ns);
+    EXPECT_NEAR(shares[2], 0.05, 0.005) << low_turn_ns;
+    EXPECT_NEAR(shares[3], 0.05, 0.005) << low_turn_ns;
+  }
+}
+
+TEST(Picker, WithoutAFloorTheOrderIsStrict) {
+  EXPECT_EQ(Shares({.floor_percent = 0}, SetOf(kNormal) | SetOf(kLow))[3], 0);
+}
+
+TEST(Picker, CriticalIsNeverPassed) {
+  EXPECT_NEAR(Shares({.weighted = true}, DownTo(kLow))[0], 1, 1e-6);
+}
+
+TEST(Picker, WeightsShareTheTimeAmongThoseThatWait) {
+  const auto all = Shares({.weighted = true}, kClients);
+  EXPECT_NEAR(all[2], 2.0 / 6, 0.01);
+  EXPECT_NEAR(all[3], 1.0 / 6, 0.01);
+  EXPECT_NEAR(Shares({.weighted = true}, SetOf(kHigh) | SetOf(kLow))[3], 0.25, 0.01);
+}
+
+TEST(Picker, APriorityIsPassedOverForTheGracePeriodAndSavesNothingWhileIdle) {
+  Picker picker;
+  picker.Charge(picker.Pick(SetOf(kHigh)), 100 * Picker::kGraceNs, SetOf(kHigh));
+  int64_t waited_ns = 0;
+  for (Picker::Turn turn; (turn = picker.Pick(SetOf(kHigh) | SetOf(kLow))).priority != kLow;
+       waited_ns += kSliceNs)
+    picker.Charge(turn, kSliceNs, SetOf(kHigh) | SetOf(kLow));
+  EXPECT_EQ(waited_ns, Picker::kGraceNs + kSliceNs);
+}
+
+}  // namespace
+}  // namespace kiwi::scheduler
