@@ -12,9 +12,8 @@ function(kiwi_add_sources target folder)
   set_target_properties(${target} PROPERTIES UNITY_BUILD_BATCH_SIZE 16)
 endfunction()
 
-# Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
-set(replaceable_sources
-  base/scheduler/priority_channel.cc commands/core/feature_level.cc server/tables.cc storage/kv/backends.cc)
+# Tests and examples replace these sources at link time, so each needs its own object file.
+set(replaceable_sources commands/core/feature_level.cc server/tables.cc storage/kv/backends.cc)
 set_source_files_properties(${replaceable_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 list(JOIN replaceable_sources | replaceable_pattern)
 

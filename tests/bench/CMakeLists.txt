@@ -18,6 +18,3 @@ foreach(name cluster_load delay_relay log_latency runtime_load workload_load)
 endforeach()
 target_link_libraries(workload_load PRIVATE kiwi_net)
 target_link_libraries(log_latency PRIVATE kiwi_raft)
-
-# runtime.py compares the priority channel with one plain queue.
-kiwi_server_executable(kiwi-server-plain-queue plain_channel.cc)

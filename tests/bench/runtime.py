@@ -4,7 +4,7 @@
 Parts (--only takes names or prefixes of them):
   priority   High clients at a fixed rate beside a flood of Low ones, with priorities and without, by turns
   weighted   the same command from three levels at once: everybody's share
-  channel    the priority channel against one plain queue, both in the whole server and alone
+  channel    clients spread over three priorities against all at one, and the priority channel alone
   metrics    what part of the processor time figures and log lines take, by perf
   steps      a load that goes up and down: elastic pools against fixed ones of the maximum size; a plot
   crowd      ten thousand connections that move between loops while they pipeline, every reply checked
@@ -49,9 +49,9 @@ class Bench:
     def __init__(self, args):
         self.args = args
 
-    def server(self, options=None, binary=None):
+    def server(self, options=None):
         options = {**(options or {}), **dict(self.args.kiwi_option)}
-        return Server(options, binary=binary or self.args.kiwi_binary)
+        return Server(options, binary=self.args.kiwi_binary)
 
     def load(self, server, seconds, classes, *more):
         """A load client in a process of its own."""
@@ -92,10 +92,9 @@ class Bench:
         return report.weighted(figures, self.args.rounds, seconds)
 
     def channel(self):
-        binaries = {"priority": self.args.kiwi_binary, "plain": self.args.plain_binary}
         alone = self.micro(self.args.channel_bench)
-        figures = self.compare({side: {"binary": binary} for side, binary in binaries.items()})
-        return report.cost(("priority", "plain"), figures, 0.05, report.channel_alone(alone))
+        sides = {"three": ("high", "normal", "low"), "one": ("normal",) * 3}
+        return report.cost(tuple(sides), self.compare(sides), 0.05, report.channel_alone(alone))
 
     def metrics(self):
         """Measures the share of the server's CPU time that goes to metrics and logging."""
@@ -134,9 +133,11 @@ class Bench:
         return {b["run_name"]: b for b in json.loads(done.stdout)["benchmarks"] if b.get("aggregate_name") == "median"}
 
     def compare(self, sides):
-        """Measures two servers in turn. Returns the rates and the CPU seconds per million commands, by load."""
-        servers = {side: self.server({"raft.fsync": "no", **how.get("options", {})}, how.get("binary"))
-                   for side, how in sides.items()}
+        """Returns the rates and the CPU time of a command, by load. `sides` maps names to their clients' priorities.
+
+        Each side has its own server, because a server remembers for a while that it has had High clients.
+        """
+        servers = {side: self.server({"raft.fsync": "no"}) for side in sides}
         loads = {"GET, pipeline 1": ("get", 1), "GET, pipeline 16": ("get", 16), "SET, pipeline 16": ("set", 16)}
         figures = {name: {side: [] for side in sides} for name in loads}
         names = list(sides)
@@ -144,16 +145,23 @@ class Bench:
             for server in servers.values():
                 prefill(server.start())
             for name, (test, depth) in loads.items():
-                amount = max(1000, int(redis_benchmark(servers[names[1]], test, depth, 20000 * depth)["rate"] *
-                                       self.args.cost_seconds))
                 for i in range(self.args.cost_rounds):
                     for side in names if i % 2 == 0 else names[::-1]:
-                        figures[name][side].append(redis_benchmark(servers[side], test, depth, amount))
+                        figures[name][side].append(self.closed_loop(servers[side], sides[side], test, depth))
                 print(report.cost_line(name, names, figures[name]), flush=True)
         finally:
             for server in servers.values():
                 server.close()
         return figures
+
+    def closed_loop(self, server, priorities, test, depth):
+        classes = [f"class{i}:priority={priority},connections=16,depth={depth},mix={test},keys={KEYS}"
+                   for i, priority in enumerate(priorities)]
+        seconds, before = self.args.cost_seconds, server_cpu(server)
+        total = self.load(server, seconds, classes, "--warm-up", "0").result()["all"]
+        if total["errors"]:
+            raise RuntimeError(f"the server replied {total['last_error']}")
+        return {"rate": total["rate"], "cpu_us": (server_cpu(server) - before) / (total["rate"] * seconds) * 1e6}
 
     def steps(self):
         seconds = self.args.step_seconds * len(report.STEPS)
@@ -310,17 +318,6 @@ def benchmark_command(server, test, pipeline):
             "-P", str(pipeline), "-t", test]
 
 
-def redis_benchmark(server, test, pipeline, requests):
-    before = server_cpu(server)
-    done = subprocess.run([*benchmark_command(server, test, pipeline), "--csv", "-n", str(requests)],
-                          capture_output=True, text=True, timeout=300)
-    rows = [line for line in done.stdout.splitlines() if line.lower().startswith(f'"{test}"')]
-    if done.returncode != 0 or not rows:
-        raise RuntimeError(f"redis-benchmark failed: {done.stdout[-500:]}{done.stderr[-500:]}")
-    return {"rate": float(rows[0].split(",")[1].strip('"')),
-            "cpu_us": (server_cpu(server) - before) / requests * 1e6}
-
-
 def prefill(server):
     """Writes the keys of redis-benchmark, one large hash, and many small ones."""
     with server.client(60) as client:
@@ -355,7 +352,6 @@ def main():
     args = parser.parse_args()
     build = pathlib.Path(args.build)
     args.kiwi_binary = build / "src/kiwi-server"
-    args.plain_binary = build / "tests/bench/kiwi-server-plain-queue"
     args.load_client = str(build / "tests/bench/runtime_load")
     args.channel_bench = str(build / "tests/bench/priority_channel_bench")
     if args.quick:

@@ -104,8 +104,8 @@ def cost_line(name, sides, figures):
 
 def cost(sides, figures, limit, more):
     rounds = len(next(iter(figures.values()))[sides[0]])
-    out = [f"{rounds} rounds, by turns; redis-benchmark, 50 connections, 64-byte values, `raft.fsync no`.", "",
-           "| thousand operations a second | priority channel | one plain queue | ratio, 95 % interval | "
+    out = [f"{rounds} rounds, by turns; 48 connections, 64-byte values, `raft.fsync no`.", "",
+           "| thousand operations a second | three priorities | one priority | ratio, 95 % interval | "
            "server's CPU a command, ratio | wanted | reached |",
            "|---|---:|---:|---:|---:|---|---|"]
     for name, by_side in figures.items():
