@@ -427,6 +427,17 @@ def compare_peers(bench, workloads):
     return not run["failures"]
 
 
+def add_choice(parser, option, table):
+    """Adds an option that lists keys of `table`, by default all. Each value of `table` has a title."""
+    def parse(text):
+        names = text.split(",")
+        if unknown := [name for name in names if name not in table]:
+            raise argparse.ArgumentTypeError(f"{unknown[0]} is not one of {', '.join(table)}")
+        return names
+    lines = [f"  {name:17}{value.title}" for name, value in table.items()]
+    parser.add_argument(option, type=parse, default=list(table), help="\n".join(["separated by commas:", *lines]))
+
+
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     add = parser.add_argument

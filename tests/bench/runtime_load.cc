@@ -12,9 +12,11 @@
 //                               get set incr        one of a million keys (keys=N: of N)
 //                               keys                KEYS with a pattern that matches nothing
 //                               hget hmid hgetall   HGETALL of one of hash:0 to hash:999, of
-//                               hash:mid, hash:big scan                1000 keys from a random
-//                               cursor on check               SET, GET, INCR of the connection's
-//                               own keys:
+//                                                   hash:mid, and of hash:big
+//                               scan                1000 keys from a random cursor on
+//                               sort                SORT of the key `list`, returning one element
+//                               script              a script that writes and then computes
+//                               check               SET, GET, INCR of the connection's own keys;
 //                                                   each reply is compared byte by byte
 //     rate=0                    0: closed loop, a connection sends when all it asked is answered.
 //                               Else pipelines a second of the whole class, whatever is answered;
@@ -43,6 +45,8 @@ namespace {
 constexpr size_t kMaxUnderWay = 64;  // pipelines of one connection; then the next ones are late
 constexpr auto kDrainTime = std::chrono::seconds(60);
 constexpr auto kSilence = std::chrono::seconds(30);
+constexpr std::string_view kSlowScript =
+    "redis.call('INCR', KEYS[1]) local x = 0 for i = 1, 300000 do x = x + i end return 1";
 
 std::vector<std::string> Split(std::string_view text, char separator) {
   std::vector<std::string> parts;
@@ -313,6 +317,10 @@ class LoadClass {
       cursor = cursor * 6364136223846793005 + 1442695040888963407;
       AppendCommand({"SCAN", std::to_string(cursor >> 50), "MATCH", "nobody:*", "COUNT", "1000"},
                     &c->out);
+    } else if (word == "sort") {
+      AppendCommand({"SORT", "list", "LIMIT", "0", "1"}, &c->out);
+    } else if (word == "script") {
+      AppendCommand({"EVAL", kSlowScript, "1", "job:" + std::to_string(c->number)}, &c->out);
     } else {
       Fail("no such word of a mix: " + word);
     }
