@@ -191,6 +191,15 @@ bench-runtime: test-deps programs ## priorities, elastic pools and the overhead 
 	@$(BUILD_BENCH) runtime_load priority_channel_bench
 	@$(BENCH)/runtime.py --build build $(ARGS)
 
+bench-isolation: peers ## an application's latency beside a flood
+	@$(BUILD_BENCH) runtime_load slow_sync
+	@$(BENCH)/isolation.py $(ARGS)
+
+bench-instructions: load-generator ## instructions and processor time of a request
+	@deps/install.sh bench-extra
+	@$(BUILD_BENCH) under_callgrind
+	@$(BENCH)/instructions.py $(ARGS)
+
 bench-cluster: test-deps programs ## three nodes beside etcd and Valkey
 	@deps/install.sh bench-extra
 	@$(BUILD_BENCH) cluster_load

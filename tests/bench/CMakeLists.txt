@@ -18,3 +18,6 @@ foreach(name cluster_load delay_relay log_latency runtime_load workload_load)
 endforeach()
 target_link_libraries(workload_load PRIVATE kiwi_net)
 target_link_libraries(log_latency PRIVATE kiwi_raft)
+
+add_library(under_callgrind MODULE under_callgrind.cc)
+target_compile_options(under_callgrind PRIVATE -fPIC) # Overrides -fPIE, which suits only programs.
