@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench-instructions`: counts the instructions of a request with callgrind, on Kiwi and on Valkey.
 
-The counts of one node repeat on a noisy machine, where times do not. Those of three nodes vary by about a tenth, with
+The counts of one node repeat on a noisy machine, where times do not. Those of three nodes vary somewhat more, with
 the timing of their messages. The counts cover all nodes, but only the threads that serve requests, and not their
 timers. System calls do not show in them, so each row also has the processor time of a request. That is measured by
 turns, without callgrind and with default options, and includes all threads.
@@ -41,6 +41,7 @@ CALLGRIND = ("valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--sepa
 CALM = {"raft.heartbeat-ms": 500, "raft.election-timeout-min-ms": 4000, "raft.leader-wait-ms": 20000,
         "runtime.scaling.interval-ms": 1000, "runtime.scaling.enabled": "no"}
 SLOW_NS_PER_TICK = 1e-4
+IDLE_SECONDS = 0.25
 # A thread counts if it runs one of these functions.
 SERVING = re.compile(r"kiwi::request::(Session::|Applier::Apply\(|ClientBatch::Run)|"
                      r"kiwi::raft::(LogWriter::Write|DataLinks::BeforePoll)|readQueryFromClient")
@@ -170,13 +171,31 @@ class Counter(Bench):
             if call.returncode != 0:
                 raise RuntimeError(f"vgdb failed: {output}")
 
+    def wait_idle(self):
+        """Waits until the followers have caught up. Asking them would add to the counts."""
+        def idle():
+            before = sum(node.processor_seconds() for node in self.nodes)
+            time.sleep(IDLE_SECONDS)
+            return sum(node.processor_seconds() for node in self.nodes) - before < IDLE_SECONDS / 10
+        wait_until("the nodes are idle", idle)
+
+    def in_step(self):
+        """Returns true if the first node still leads, and all nodes have its whole log."""
+        return not self.side.is_kiwi or (self.nodes[0].leads() and
+                                         len({node.status()["last_index"] for node in self.nodes}) == 1)
+
     def count(self, row, label):
         """Returns the instructions of one request by namespace."""
         target = row.target(self.side, self.nodes)
         self.drive(self.workload, row.phase(requests=row.requests // 5), target)
+        self.wait_idle()
+        wait_until("the followers have the leader's log", self.in_step)
         self.tell("zero")
         self.drive(self.workload, row.phase(requests=row.requests), target)
+        self.wait_idle()
         self.tell("dump")
+        if not self.in_step():
+            raise RuntimeError(f"{label}: a node lost contact under callgrind, so the count is wrong; run it again")
         dumps = {path: f"{label}.{i}-{path.name.rpartition('-')[2]}" for i, node in enumerate(self.nodes)
                  for path in self.folder.glob(f"dump.{node.process.pid}.*-*")}
         counts = count_by_namespace(dumps)
