@@ -302,7 +302,8 @@ void Shared(Context& ctx) {
 }
 
 void ChangeUsers(Context& ctx) {
-  acl::ApplyUsersCommand(ctx.keyspace.metadata(), ctx.args, ctx.reply);
+  acl::ApplyUsersCommand(ctx.keyspace.metadata(), ctx.args, ctx.reply,
+                         ctx.db.access().feature_level);
 }
 
 void WarnOfUnprotectedKeys(keyspace::Keyspace& keyspace, keyspace::DatabaseSet evictable_before) {

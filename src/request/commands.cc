@@ -510,7 +510,8 @@ constexpr CommandSpec kClientSubcommands[] = {
           "Pauses the commands of clients on all nodes for a given time."}),
     Spec("priority", Priority, -2, kOwn | kCheap, kNoKeys,
          {"[HIGH | NORMAL | LOW]", "7.0.0", "O(1)",
-          "Shows or sets the priority of the connection's subsequent commands."},
+          "Shows or sets the priority of the connection's subsequent commands, up to that of its "
+          "user."},
          {.ends_batch = true}),
     Spec("reply", Reply, 3, kOwnSetting | kNoMulti, kNoKeys,
          {"(ON | OFF | SKIP)", "3.2.0", "O(1)",

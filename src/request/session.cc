@@ -615,7 +615,10 @@ void Session::Tick(int64_t now_ms) {
     reply_peak_ = 0;
     reply_peak_since_ms_ = now_ms;
   }
-  if (!in_flight_) UpdateRecord();
+  if (!in_flight_) {
+    (void)state_.login.Refresh();  // The priority of an idle client follows its ACL user too.
+    UpdateRecord();
+  }
   UpdateUnsent();
   WatchInFlight();
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);

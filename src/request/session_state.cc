@@ -74,7 +74,7 @@ void Login::SetUser(acl::AclUserRef user, uint64_t as_of) {
   user_as_of_ = as_of;
   unrestricted_as_of_ =
       !provisional_ && authenticated() && user_->permissions.unrestricted() ? as_of : 0;
-  priority_table_ = services_.settings->PriorityTableOf(user_->name);
+  priority_table_ = services_.settings->PriorityTableOf(user_->name, user_->rules.priority);
 }
 
 bool Login::Refresh() {
@@ -213,8 +213,7 @@ void SessionState::Reset() {
   consistency_.reset();
   trace_ = nullptr;
   resp_version_ = 2;
-  priority_ = scheduler::Priority::kNormal;
-  priority_chosen_ = false;
+  chosen_priority_.reset();
   login.Reset();
 }
 

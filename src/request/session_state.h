@@ -80,8 +80,7 @@ class Login {
   bool is_current() const { return user_as_of_ == services_.users->version(); }
   // Returns true until the login has been checked against ACL users that are known to be current.
   bool provisional() const { return provisional_; }
-  // Returns the index of the user's priority table, to be passed to
-  // ClientSettings::DefaultPriority.
+  // Returns the index of the user's priority table; see ClientSettings::PriorityTableOf.
   size_t priority_table() const { return priority_table_; }
   // Returns the client and user to which the audit log attributes the current command. The string
   // views in the result stay valid until the user changes.
@@ -183,8 +182,8 @@ class SessionState final : public commands::SessionView {
   }
   // Returns the priority of a request. `command` is null for an unknown command.
   scheduler::Priority PriorityOf(const commands::Command* command) const {
-    return priority_chosen_ || command == nullptr
-               ? priority_
+    return chosen_priority_ || command == nullptr
+               ? priority()
                : services_.settings->DefaultPriority(*command, login.priority_table());
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
@@ -233,11 +232,11 @@ class SessionState final : public commands::SessionView {
     login.ByPassword(std::move(user), password, multi.executing);
   }
   void SetReplyMode(commands::ReplyMode mode) override;
-  scheduler::Priority priority() const override { return priority_; }
-  void SetPriority(scheduler::Priority priority) override {
-    priority_ = priority;
-    priority_chosen_ = true;
+  // Returns the priority in effect, given the user as of the last Login::Refresh. Takes no lock.
+  scheduler::Priority priority() const override {
+    return services_.settings->ConnectionPriority(chosen_priority_, login.priority_table());
   }
+  void SetPriority(scheduler::Priority priority) override { chosen_priority_ = priority; }
   void SetNoEvict(bool on) override { record->SetFlag(connection::ClientRecord::kNoEvict, on); }
   void SetNoTouch(bool on) override { record->SetFlag(connection::ClientRecord::kNoTouch, on); }
   void NoteFollowsRedirects() override {
@@ -281,11 +280,10 @@ class SessionState final : public commands::SessionView {
   bool close_after_reply_ = false;
   ClientLimit exceeded_limit_ = ClientLimit::kNone;
   std::optional<commands::ReadConsistency> consistency_;  // Set by CLIENT CONSISTENCY.
-  uint64_t last_write_ = 0;  // The log index of the client's last write.
-  uint64_t import_id_ = 0;   // Set by IMPORT ATTACH.
-  TraceId trace_;            // Set by CLIENT TRACE.
-  scheduler::Priority priority_ = scheduler::Priority::kNormal;
-  bool priority_chosen_ = false;  // CLIENT PRIORITY has overridden the commands' defaults.
+  uint64_t last_write_ = 0;                             // The log index of the client's last write.
+  uint64_t import_id_ = 0;                              // Set by IMPORT ATTACH.
+  TraceId trace_;                                       // Set by CLIENT TRACE.
+  std::optional<scheduler::Priority> chosen_priority_;  // Set by CLIENT PRIORITY.
   std::string name_;
   pubsub::Subscriptions subscriptions_;
   pubsub::ClientTracking tracking_;

@@ -221,6 +221,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                 return client_gate.loading() ||
                        !(client_gate.open() || client_gate.needs_operator());
               },
+          .feature_level = [this] { return engine->node().feature_level(); },
           .before_deferred_reply = [this] { debug.BeforeDeferredReply(); }};
   request::ServePeers(view);
   pubsub.SetFeed(&feed);

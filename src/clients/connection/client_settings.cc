@@ -27,10 +27,9 @@ void ToPriority(const config::Value& value, Priority* priority) {
 
 ClientSettings::ClientSettings(DebugAccess debug_access) : debug_access_(debug_access) {
   const auto commands = static_cast<size_t>(commands::CommandTable::Get().id_count());
-  for (PriorityTable& table : default_priorities_) {
-    table = PriorityTable(commands);
-    for (auto& priority : table) priority = Priority::kNormal;
-  }
+  for (PriorityTable& table : priorities_)
+    table.of_command = std::vector<PriorityTable::Entry>(commands);
+  SetDefaultPriorities({});
 }
 
 void ClientSettings::AtomicOutputLimit::Set(const OutputLimit& limit) {
@@ -59,26 +58,29 @@ void ClientSettings::SetOptions(const ClientOptions& options) {
 }
 
 void ClientSettings::SetDefaultPriorities(const PriorityOptions& options) {
-  const auto fill = [&](PriorityTable& table, Priority rest, Priority highest) {
-    for (auto& priority : table) priority = rest;
+  const auto fill = [&](PriorityTable& table, Priority rest, Priority ceiling) {
+    const auto grant = [&](Priority wanted) {
+      return options.enabled ? std::max(wanted, ceiling) : Priority::kNormal;
+    };
+    table.fallback = grant(rest);
+    for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
+      table.granted[level] = grant(static_cast<Priority>(level));
+    for (auto& priority : table.of_command) priority = grant(rest);
     const auto set = [&](const std::vector<std::string>& names, Priority priority) {
       for (const std::string& name : names) {
         const auto* command = commands::CommandTable::Get().FindByName(name);
         if (command == nullptr) continue;  // CONFIG SET rejects unknown names.
-        table[static_cast<size_t>(command->id)] = std::max(priority, highest);
-        for (const auto& subcommand : command->subcommands) {
-          table[static_cast<size_t>(subcommand.id)] = std::max(priority, highest);
-        }
+        table.of_command[static_cast<size_t>(command->id)] = grant(priority);
+        for (const auto& subcommand : command->subcommands)
+          table.of_command[static_cast<size_t>(subcommand.id)] = grant(priority);
       }
     };
     set(options.high_commands, Priority::kHigh);
     set(options.low_commands, Priority::kLow);
   };
-  fill(default_priorities_[0], options.others, Priority::kHigh);
-  for (size_t level = 0; level < scheduler::kPriorityCount; ++level) {
-    fill(default_priorities_[1 + level], static_cast<Priority>(level),
-         static_cast<Priority>(level));
-  }
+  fill(priorities_[0], options.others, Priority::kHigh);
+  for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
+    fill(priorities_[1 + level], static_cast<Priority>(level), static_cast<Priority>(level));
   MutexLock lock(mu_);
   user_priorities_.clear();
   for (size_t i = 0; i + 1 < options.users.size(); i += 2)
@@ -86,7 +88,8 @@ void ClientSettings::SetDefaultPriorities(const PriorityOptions& options) {
         PriorityNamed(options.users[i + 1]).value_or(Priority::kNormal);
 }
 
-size_t ClientSettings::PriorityTableOf(std::string_view user) const {
+size_t ClientSettings::PriorityTableOf(std::string_view user, std::optional<Priority> rule) const {
+  if (rule) return 1 + static_cast<size_t>(*rule);
   MutexLock lock(mu_);
   const auto it = user_priorities_.find(user);
   return it == user_priorities_.end() ? 0 : 1 + static_cast<size_t>(it->second);
@@ -134,16 +137,19 @@ config::Rows ClientRows(ClientOptions& o) {
 config::Rows PriorityRows(PriorityOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
+      Bool("runtime.priority.enabled", &o.enabled, kFromField, kMutable,
+           "no: all requests of clients have normal priority, whatever CLIENT PRIORITY, their ACL "
+           "user or the options below say."),
       Enum("runtime.priority.default-priority", Via<ToPriority>(&o.others), "normal",
            "high|normal|low", kMutable,
-           "Priority of connections that have not set one with CLIENT PRIORITY."),
+           "Priority of connections that have none from CLIENT PRIORITY or from their ACL user."),
       Words("runtime.priority.high-commands", &o.high_commands, "", kMutable,
             "Commands that run with high priority on connections that have not set one."),
       Words("runtime.priority.low-commands", &o.low_commands, "keys scan", kMutable,
             "Commands that run with low priority on connections that have not set one."),
       Words("runtime.priority.user-priorities", &o.users, "", kMutable,
-            "Pairs of a user and a priority, such as 'default low'. The priority replaces "
-            "default-priority for that user, and high-commands cannot raise it."),
+            "Deprecated: use the ACL rule priority=. Pairs of a user and a priority, such as "
+            "'default low'. A pair acts like that rule on this node, unless the user has one."),
   };
 }
 

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -37,13 +38,13 @@ struct ClientOptions {
 
 config::Rows ClientRows(ClientOptions& o);
 
-// The priorities of connections that have not used CLIENT PRIORITY.
 struct PriorityOptions {
+  bool enabled = true;  // If false, all requests of clients have the normal priority.
   scheduler::Priority others = scheduler::Priority::kNormal;
   std::vector<std::string> high_commands;
   std::vector<std::string> low_commands;
-  // Alternating ACL user names and priorities. For a listed user, the priority is used instead of
-  // `others`, and is also the highest priority that the user's `high_commands` get.
+  // Alternating ACL user names and priorities. A pair acts like the rule "priority=" for a user who
+  // has no such rule.
   std::vector<std::string> users;
 };
 
@@ -79,10 +80,19 @@ class ClientSettings {
 
   // Applies the options, which must have passed FindConflicts.
   void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
-  // Returns the index of this ACL user's priority table, to be passed to DefaultPriority.
-  size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
+  // Returns the index of an ACL user's priority table, to be passed to the two methods below.
+  // `rule` is the priority in the user's rules.
+  size_t PriorityTableOf(std::string_view user, std::optional<scheduler::Priority> rule) const
+      KIWI_EXCLUDES(mu_);
+  // Returns the priority of a command on a connection that has not used CLIENT PRIORITY.
   scheduler::Priority DefaultPriority(const commands::Command& command, size_t table) const {
-    return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
+    return priorities_[table].of_command[static_cast<size_t>(command.id)].load(kRelaxed);
+  }
+  // Returns the priority in effect for a connection. `chosen` is its last CLIENT PRIORITY.
+  scheduler::Priority ConnectionPriority(std::optional<scheduler::Priority> chosen,
+                                         size_t table) const {
+    const PriorityTable& t = priorities_[table];
+    return (chosen ? t.granted[static_cast<size_t>(*chosen)] : t.fallback).load(kRelaxed);
   }
   // The read consistency for connections that have not used CLIENT CONSISTENCY.
   commands::ReadConsistency default_consistency() const {
@@ -92,6 +102,13 @@ class ClientSettings {
  private:
   using UserPriorities = std::map<std::string, scheduler::Priority, std::less<>>;
   static constexpr auto kRelaxed = std::memory_order_relaxed;
+
+  struct PriorityTable {
+    using Entry = std::atomic<scheduler::Priority>;
+    Entry fallback;                                        // The default of a connection.
+    std::array<Entry, scheduler::kPriorityCount> granted;  // By the argument of CLIENT PRIORITY.
+    std::vector<Entry> of_command;                         // By command id.
+  };
 
   struct AtomicOutputLimit {
     void Set(const OutputLimit& limit);
@@ -114,11 +131,8 @@ class ClientSettings {
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;
-  // Default priorities, indexed by table and then by command id. ACL users that are listed in the
-  // user-priorities option use table 1 + their priority level. All other users use table 0.
-  static constexpr size_t kPriorityTables = 1 + scheduler::kPriorityCount;
-  using PriorityTable = std::vector<std::atomic<scheduler::Priority>>;
-  std::array<PriorityTable, kPriorityTables> default_priorities_;
+  // ACL users with a priority use table 1 + its level. All other users use table 0.
+  std::array<PriorityTable, 1 + scheduler::kPriorityCount> priorities_;
   std::atomic<commands::ReadConsistency> default_consistency_{commands::ReadConsistency{}};
   mutable Mutex mu_;
   UserPriorities user_priorities_ KIWI_GUARDED_BY(mu_);

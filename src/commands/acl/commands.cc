@@ -14,11 +14,13 @@
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/feature_level.h"
 #include "commands/core/introspection.h"
 #include "commands/core/redact.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
 namespace {
@@ -61,7 +63,7 @@ void GetUser(Context& ctx) {
   std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
   if (rules.nopass) flags.emplace_back("nopass");
   flags.emplace_back(rules.skips_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
-  ctx.reply.Map(7);
+  ctx.reply.Map(rules.priority ? 8 : 7);
   ctx.reply.Bulk("flags");
   ctx.reply.Set(flags.size());
   for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
@@ -75,6 +77,18 @@ void GetUser(Context& ctx) {
     ctx.reply.Map(4);
     ReplySelector(ctx, *user, i);
   }
+  // Some client libraries read the fields by position, so this one comes last.
+  if (!rules.priority) return;
+  ctx.reply.Bulk("priority");
+  ctx.reply.Bulk(scheduler::PriorityName(*rules.priority));
+}
+
+// Returns false, after an error reply, if some member cannot store the priorities of users yet.
+bool CheckPrioritiesAreKnown(Context& ctx) {
+  const uint64_t level = ctx.server->feature_level();
+  if (level >= keyspace::kLevelOfVersion13) return true;
+  ctx.reply.Error(FeatureLevelError("priority", keyspace::kLevelOfVersion13, level));
+  return false;
 }
 
 // A cache that heals must not mistake a file that is older than its users for an edited one.
@@ -149,6 +163,7 @@ void SetUser(Context& ctx) {
     return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
                            "': " + std::string(acl::AclErrorText(error)));
   }
+  if (std::ranges::any_of(rules, acl::IsPriorityRule) && !CheckPrioritiesAreKnown(ctx)) return;
   const bool changed = ChangeUsers(ctx, acl::MakeSetUserCommand(name, context, rules));
   if (changed && name == acl::kDefaultUser && user.on && user.nopass) users.ReleaseDefault();
 }
@@ -186,6 +201,8 @@ void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
 void Load(Context& ctx) {
   const Result<acl::AclUserTable> loaded = ctx.server->configured_users->ReadFile();
   if (!loaded.ok()) return ReplyFileStatus(ctx, loaded.status());
+  const auto has_priority = [](const auto& user) { return user.second.priority.has_value(); };
+  if (std::ranges::any_of(*loaded, has_priority) && !CheckPrioritiesAreKnown(ctx)) return;
   acl::AclUsers& users = *ctx.server->users;
   const std::vector<acl::AclUserRef> before = users.All();
   if (!ChangeUsers(ctx, acl::MakeUsersCommand(acl::kReplaceUsersCommand, *loaded))) return;

@@ -238,9 +238,35 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
   return AclError::kNone;
 }
 
+constexpr std::string_view kPriorityRule = "priority=";
+constexpr std::string_view kResetPriorityRule = "resetpriority";
+constexpr scheduler::Priority kUserPriorities[] = {
+    scheduler::Priority::kHigh, scheduler::Priority::kNormal, scheduler::Priority::kLow};
+
+// Applies a rule for which IsPriorityRule is true.
+AclError ChangePriority(std::string_view rule, AclUserRules* user) {
+  user->priority.reset();
+  if (commands::EqualsIgnoreCase(rule, kResetPriorityRule)) return AclError::kNone;
+  for (const scheduler::Priority priority : kUserPriorities) {
+    if (commands::EqualsIgnoreCase(rule.substr(kPriorityRule.size()),
+                                   scheduler::PriorityName(priority)))
+      user->priority = priority;
+  }
+  return user->priority ? AclError::kNone : AclError::kSyntax;
+}
+
 // --- metadata items ---
 
 constexpr uint8_t kUserFormat = 1;
+
+// Omits the last field, so that a user without a priority has the same item as in version 0.12.
+struct UserWithoutPriority {
+  const AclUserRules& rules;
+  static auto Fields(auto& w) {
+    const AclUserRules& u = w.rules;
+    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors);
+  }
+};
 
 // The users in a backup of 0.10 may name two commands by an alias. Ignoring such a rule would lift
 // a denial.
@@ -311,6 +337,8 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
     return AddSelector(rule, context, user);
   } else if (is("clearselectors")) {
     user->selectors.resize(1);
+  } else if (context.knows_priorities && IsPriorityRule(rule)) {
+    return ChangePriority(rule, user);
   } else if (is("reset")) {
     *user = NewUser(context);
   } else {
@@ -371,7 +399,13 @@ bool AclSelectorRules::Valid() const {
          databases->back() <= INT32_MAX;
 }
 
-std::string EncodeUser(const AclUserRules& user) { return Encode(kUserFormat) + Encode(user); }
+bool AclUserRules::Valid() const {
+  return !selectors.empty() && (!priority || std::ranges::count(kUserPriorities, *priority) != 0);
+}
+
+std::string EncodeUser(const AclUserRules& user) {
+  return Encode(kUserFormat) + (user.priority ? Encode(user) : Encode(UserWithoutPriority{user}));
+}
 
 Status DecodeUser(std::string_view in, AclUserRules* user) {
   const Status malformed{StatusCode::kCorruption, "malformed record of an ACL user"};
@@ -423,6 +457,11 @@ std::vector<std::string> CommandRules(const AclSelectorRules& selector) {
     }
   }
   return rules;
+}
+
+bool IsPriorityRule(std::string_view rule) {
+  return commands::EqualsIgnoreCase(rule.substr(0, kPriorityRule.size()), kPriorityRule) ||
+         commands::EqualsIgnoreCase(rule, kResetPriorityRule);
 }
 
 std::string DatabaseRule(const AclSelectorRules& selector) {

@@ -10,6 +10,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/scheduler/priority.h"
 #include "base/status.h"
 
 namespace kiwi::acl {
@@ -53,10 +54,12 @@ struct AclUserRules {
   bool skips_sanitize = false;
   std::vector<std::string> passwords;           // SHA-256 hashes, in 64 hexadecimal digits.
   std::vector<AclSelectorRules> selectors{{}};  // The first is the root selector.
+  // The default and the ceiling for the user's requests. Never kCritical.
+  std::optional<scheduler::Priority> priority;
   static auto Fields(auto& u) {
-    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors);
+    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors, u.priority);
   }
-  bool Valid() const { return !selectors.empty(); }
+  bool Valid() const;
   bool operator==(const AclUserRules&) const = default;
 };
 
@@ -80,6 +83,8 @@ struct AclRuleContext {
   // Whether to reject command names that this node's table lacks. The applier turns this off,
   // because the node that proposed the rule may run another version.
   bool check_names = true;
+  // If false, the rules for priorities are syntax errors, as they are in version 0.12.
+  bool knows_priorities = true;
 };
 
 // Returns the user of a server without ACLs, who may do everything and needs no password.
@@ -117,6 +122,8 @@ std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector);
 // Returns "+@all" or "-@all", and then the command rules in the order in which they were given.
 // Omits rules for commands that only another Kiwi version knows.
 std::vector<std::string> CommandRules(const AclSelectorRules& selector);
+// Returns true for "priority=..." and "resetpriority", which need keyspace::kLevelOfVersion13.
+bool IsPriorityRule(std::string_view rule);
 // Returns "alldbs", "resetdbs", or a rule such as "db=0,1".
 std::string DatabaseRule(const AclSelectorRules& selector);
 

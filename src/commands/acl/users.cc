@@ -69,6 +69,7 @@ std::string AclUser::Describe(AclForm form) const {
     const std::string part = fmt::to_string(fmt::join(words, " "));
     text += i == 0 ? " " + part : " (" + part + ")";
   }
+  if (rules.priority) text += fmt::format(" priority={}", scheduler::PriorityName(*rules.priority));
   return text;
 }
 
@@ -106,7 +107,10 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   AclUserRules held = *held_default_;
   // Once the cluster has an item for this user, take the permissions from it. Only the password and
   // the on/off state still come from the configuration.
-  if (user.digest != 0) held.selectors = user.rules.selectors;
+  if (user.digest != 0) {
+    held.selectors = user.rules.selectors;
+    held.priority = user.rules.priority;
+  }
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
 
@@ -281,15 +285,23 @@ constexpr std::string_view kKnownFiles = "users-known-files";
 // with which the nodes were deployed, and to which a restarted container returns.
 constexpr size_t kKnownFilesBytesMax = 16 << 10;
 
-void Store(keyspace::Metadata& metadata, const std::string& name, const AclUserRules& rules) {
-  std::string text = EncodeUser(rules);
+bool HasPriorities(uint64_t level) { return level >= keyspace::kLevelOfVersion13; }
+
+std::string ItemAtLevel(AclUserRules rules, uint64_t level) {
+  if (!HasPriorities(level)) rules.priority.reset();
+  return EncodeUser(rules);
+}
+
+void Store(keyspace::Metadata& metadata, const std::string& name, const AclUserRules& rules,
+           uint64_t level) {
+  std::string text = ItemAtLevel(rules, level);
   const keyspace::Metadata::Text present = metadata.Find(UserItemName(name));
   if (present == nullptr || *present != text) metadata.Set(UserItemName(name), std::move(text));
 }
 
-void StoreFile(keyspace::Metadata& metadata, const AclUserTable& users) {
-  for (const auto& [name, rules] : users) Store(metadata, name, rules);
-  if (!UsersAreSettled(metadata)) Store(metadata, std::string(kDefaultUser), OpenUser());
+void StoreFile(keyspace::Metadata& metadata, const AclUserTable& users, uint64_t level) {
+  for (const auto& [name, rules] : users) Store(metadata, name, rules, level);
+  if (!UsersAreSettled(metadata)) Store(metadata, std::string(kDefaultUser), OpenUser(), level);
   metadata.Set(kNamesInFile, JoinNames(users));
 }
 
@@ -311,8 +323,10 @@ bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   return true;
 }
 
-void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
-  const AclRuleContext context{.all_channels = args[2] == kAllChannelsRule, .check_names = false};
+void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
+  const AclRuleContext context{.all_channels = args[2] == kAllChannelsRule,
+                               .check_names = false,
+                               .knows_priorities = HasPriorities(level)};
   AclUserRules rules = NewUser(context);
   if (const AclUserRef present = UserInMetadata(metadata, args[1])) rules = present->rules;
   for (const std::string_view rule : args.subspan(3)) {
@@ -322,7 +336,7 @@ void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
                        std::string(commands::UpToNul(rule)) +
                        "': " + std::string(AclErrorText(error)));
   }
-  std::string item = EncodeUser(rules);
+  std::string item = ItemAtLevel(std::move(rules), level);
   if (item.size() > kUserBytesMax) {
     return reply.Error("ERR The rules of one user may take at most 16 MB");
   }
@@ -339,7 +353,7 @@ void DeleteUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   reply.Integer(deleted);
 }
 
-void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
   // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would
@@ -354,11 +368,11 @@ void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   for (const std::string& name : old) {
     if (!users.contains(name)) DeleteUser(metadata, name);
   }
-  StoreFile(metadata, users);
+  StoreFile(metadata, users, level);
   reply.Ok();
 }
 
-void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
   const keyspace::Metadata::Text before = metadata.Find(kNamesInFile);
@@ -370,12 +384,12 @@ void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
     rest.remove_prefix(name.size());
     if (users.contains(name)) continue;
     if (name == kDefaultUser) {
-      Store(metadata, std::string(name), OpenUser());
+      Store(metadata, std::string(name), OpenUser(), level);
     } else {
       DeleteUser(metadata, name);
     }
   }
-  StoreFile(metadata, users);
+  StoreFile(metadata, users, level);
   reply.Ok();
 }
 
@@ -395,12 +409,12 @@ void KnownFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
   reply.Ok();
 }
 
-void EditedUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+void EditedUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   if (metadata.Find(kKnownFiles) == nullptr || !NoteFile(metadata, args[1])) return reply.Ok();
-  ReplaceUsers(metadata, args.subspan(1), reply);
+  ReplaceUsers(metadata, args.subspan(1), reply, level);
 }
 
-void PasswordFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+void PasswordFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   AclUserRules rules = UserInMetadata(metadata, kDefaultUser)->rules;
   rules.passwords.clear();
   const std::string hash(args[1]);
@@ -408,13 +422,13 @@ void PasswordFile(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
     return reply.Error(commands::kSyntaxError);
   const keyspace::Metadata::Text recorded = metadata.Find(kPasswordFileItem);
   const bool replaces = recorded != nullptr && args.size() == 3 && *recorded == args[2];
-  if (replaces && !hash.empty()) Store(metadata, std::string(kDefaultUser), rules);
+  if (replaces && !hash.empty()) Store(metadata, std::string(kDefaultUser), rules, level);
   if (replaces || recorded == nullptr) metadata.Set(kPasswordFileItem, hash);
   reply.Ok();
 }
 
-void FirstUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
-  UsersAreSettled(metadata) ? reply.Ok() : FileUsers(metadata, args, reply);
+void FirstUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
+  UsersAreSettled(metadata) ? reply.Ok() : FileUsers(metadata, args, reply, level);
 }
 
 }  // namespace
@@ -428,16 +442,18 @@ bool DeleteUser(keyspace::Metadata& metadata, std::string_view name) {
   return true;
 }
 
-void ApplyUsersCommand(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
+void ApplyUsersCommand(keyspace::Metadata& metadata, Args args, ReplyWriter& reply,
+                       uint64_t level) {
   const auto is = [&](std::string_view name) { return commands::EqualsIgnoreCase(args[0], name); };
-  if (is(kSetUserCommand) && args.size() >= 3) return SetUser(metadata, args, reply);
+  if (is(kSetUserCommand) && args.size() >= 3) return SetUser(metadata, args, reply, level);
   if (is(kDeleteUsersCommand)) return DeleteUsers(metadata, args, reply);
-  if (is(kReplaceUsersCommand)) return ReplaceUsers(metadata, args, reply);
-  if (is(kFileUsersCommand)) return FileUsers(metadata, args, reply);
+  if (is(kReplaceUsersCommand)) return ReplaceUsers(metadata, args, reply, level);
+  if (is(kFileUsersCommand)) return FileUsers(metadata, args, reply, level);
   if (is(kKnownFileCommand) && args.size() == 2) return KnownFile(metadata, args, reply);
-  if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(metadata, args, reply);
-  if (is(kPasswordFileCommand) && args.size() >= 2) return PasswordFile(metadata, args, reply);
-  if (is(kFirstUsersCommand)) return FirstUsers(metadata, args, reply);
+  if (is(kEditedUsersCommand) && args.size() >= 2) return EditedUsers(metadata, args, reply, level);
+  if (is(kPasswordFileCommand) && args.size() >= 2)
+    return PasswordFile(metadata, args, reply, level);
+  if (is(kFirstUsersCommand)) return FirstUsers(metadata, args, reply, level);
 }
 
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,

@@ -21,6 +21,7 @@
 #include "commands/acl/permissions.h"
 #include "commands/acl/rules.h"
 #include "commands/core/command.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/metadata.h"
 
 namespace kiwi::acl {
@@ -191,8 +192,10 @@ inline constexpr std::string_view kPasswordFileCommand = "_users-password";
 inline constexpr std::string_view kUsersCommandPrefix = "_user";
 
 // Applies an internal user command, such as kSetUserCommand, to `metadata`. Any other command is
-// ignored without a reply.
-void ApplyUsersCommand(keyspace::Metadata& metadata, commands::Args args, resp::ReplyWriter& reply);
+// ignored without a reply. If `level` is below keyspace::kLevelOfVersion13, it acts like version
+// 0.12, which refuses a priority in a rule and drops one in an item.
+void ApplyUsersCommand(keyspace::Metadata& metadata, commands::Args args, resp::ReplyWriter& reply,
+                       uint64_t level = keyspace::kNewestFeatureLevel);
 
 // Deletes a user other than the default one. Returns false if there is no such user.
 bool DeleteUser(keyspace::Metadata& metadata, std::string_view name);

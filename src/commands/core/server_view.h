@@ -159,6 +159,7 @@ struct ServerView {
   SharedView* shared = nullptr;  // Null if `sharding` is null.
   std::function<ClusterState()> describe_cluster = {};
   std::function<bool()> is_loading = [] { return false; };
+  std::function<uint64_t()> feature_level;  // The cluster's level, as far as this node knows.
   std::function<void()> before_deferred_reply = {};  // Blocks during DEBUG PAUSE-READS.
 };
 

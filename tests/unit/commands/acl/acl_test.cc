@@ -107,8 +107,8 @@ TEST(AclRules, RepeatedRulesDoNotPileUp) {
 }
 
 TEST(AclRules, EncodingRoundTrips) {
-  const AclUserRules user =
-      UserOf({"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()"});
+  const AclUserRules user = UserOf(
+      {"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()", "priority=low"});
   AclUserRules read;
   const std::string encoded = EncodeUser(user);
   ASSERT_TRUE(DecodeUser(encoded, &read).ok());
@@ -119,6 +119,12 @@ TEST(AclRules, EncodingRoundTrips) {
   }
   AclUserRules newer;
   EXPECT_EQ(DecodeUser("\x02", &newer).code(), StatusCode::kSerialization);
+}
+
+// Nodes of version 0.12 must compute the same digest of the item.
+TEST(AclRules, UserWithoutPriorityKeepsItsEncoding) {
+  using namespace std::string_view_literals;
+  EXPECT_EQ(EncodeUser(UserOf({"on"})), "\1\14\1\0\0\0\1\6\0\0\0\0\0\0"sv);
 }
 
 TEST(AclRules, RulesOfAnOldBackupKeepTheirMeaning) {
