@@ -130,11 +130,8 @@ void Loop::Impl::EndIteration() {
   }
   const int64_t now = SystemClock().MonotonicNs();
   if (const int64_t woke = woke_ns.load(std::memory_order_relaxed); woke != 0) {
-    if (had_event) {
-      const int64_t smoothed = iteration_ns.load(std::memory_order_relaxed);
-      iteration_ns.store(smoothed + (now - woke - smoothed) / 16, std::memory_order_relaxed);
-    }
     woke_ns.store(0, std::memory_order_relaxed);
+    if (had_event || work_left) Count(busy_ns, static_cast<uint64_t>(now - woke));
   }
   SetPollBlocks(
       DecideToBlock(work_left || spinning.KeepPolling(std::exchange(had_event, false), now)));
@@ -146,6 +143,7 @@ void Loop::Impl::ReadQueued() {
     queued.pop_front();
     connection->EndQueueing();
   }
+  waiting.store(queued.size(), std::memory_order_relaxed);
 }
 
 bool Loop::Impl::DecideToBlock(bool work_left) {
@@ -338,8 +336,11 @@ void Loop::Hold() { impl_->holds.fetch_add(1, std::memory_order_relaxed); }
 void Loop::Release() { impl_->holds.fetch_sub(1, std::memory_order_release); }
 size_t Loop::holds() const { return impl_->holds.load(std::memory_order_acquire); }
 
-int64_t Loop::iteration_us() const {
-  return impl_->iteration_ns.load(std::memory_order_relaxed) / 1000;
+size_t Loop::waiting() const { return impl_->waiting.load(std::memory_order_relaxed); }
+
+int64_t Loop::total_busy_ns() const {
+  const auto finished = static_cast<int64_t>(impl_->busy_ns.load(std::memory_order_relaxed));
+  return finished + busy_us() * 1000;
 }
 
 int64_t Loop::busy_us() const {

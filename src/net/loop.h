@@ -96,8 +96,9 @@ class Loop {
   bool running() const;  // between Start and the end of Stop
   // Includes connections that are moving here, and excludes pinned ones.
   size_t connection_count() const;
-  // Returns a moving average of the time that an iteration spends outside poll.
-  int64_t iteration_us() const;
+  size_t waiting() const;  // The number of connections that wait for their turn to be read.
+  // Returns the total time of the iterations that had work, including the current one.
+  int64_t total_busy_ns() const;
   // Returns how long the current iteration has been running, or 0 while the loop polls.
   int64_t busy_us() const;
   int64_t woke_ns() const;  // monotonic start time of the current iteration, or 0 while polling

@@ -187,8 +187,9 @@ struct Loop::Impl {
   std::atomic<bool> wake_requested{false};
   std::atomic<bool> stop_requested{false};
   std::atomic<size_t> connection_count{0};
-  std::atomic<int64_t> iteration_ns{0};  // moving average of the time spent outside poll
-  std::atomic<int64_t> woke_ns{0};       // monotonic time when the poll returned; 0: polling
+  std::atomic<size_t> waiting{0};    // The size of `queued` after the last ReadQueued.
+  std::atomic<uint64_t> busy_ns{0};  // The total time of the finished iterations that had work.
+  std::atomic<int64_t> woke_ns{0};   // monotonic time when the poll returned; 0: polling
   std::atomic<size_t> holds{0};
   std::atomic<size_t> held_input_max{options.held_input_bytes_max};  // This loop's share.
 

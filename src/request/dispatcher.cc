@@ -126,16 +126,6 @@ int64_t LoopState::TakeResponseUs() {
   return count == 0 ? -1 : static_cast<int64_t>(spent / count / 1000);
 }
 
-int64_t LoopState::TakeDelayUs() {
-  const net::LoopStats stats = loop_->stats();
-  const uint64_t events = stats.reads + stats.tasks;
-  const bool idle = events == seen_events_;
-  seen_events_ = events;
-  // Take the larger value: iteration_us is a moving average, which lags and goes stale on an idle
-  // loop, whereas busy_us reveals a long iteration immediately.
-  return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
-}
-
 // --- the dispatcher ---
 
 bool Dispatcher::Submit(Batch& batch) {
@@ -260,24 +250,21 @@ config::Rows DispatchRows(DispatchOptions& o) {
       Enum("runtime.priority.scheduling", &o.channel.scheduling.weighted, kFromField,
            "strict|weighted", kMutable,
            "strict: serve higher priorities first, except for floor-percent. weighted: share the "
-           "time by the weights "
-           "below."),
+           "time by the weights below."),
       Int("runtime.priority.floor-percent", &o.channel.scheduling.floor_percent, kFromField, 0, 30,
           kMutable,
           "Share of the time that a priority gets under strict scheduling once higher ones have "
-          "passed it over for 50 ms. "
-          "With 0, it can starve."),
+          "passed it over for 50 ms. With 0, it can starve."),
       Int("runtime.priority.weight-high", &o.channel.scheduling.weights[kHigh], kFromField, 1, 1000,
-          kMutable, "Share of high-priority requests under weighted scheduling."),
+          kMutable, "Share of high-priority requests under weighted scheduling.", "runtime.priority.high_priority_weight"),
       Int("runtime.priority.weight-normal", &o.channel.scheduling.weights[kNormal], kFromField, 1,
-          1000, kMutable, "Share of normal-priority requests under weighted scheduling."),
+          1000, kMutable, "Share of normal-priority requests under weighted scheduling.", "runtime.priority.normal_priority_weight"),
       Int("runtime.priority.weight-low", &o.channel.scheduling.weights[kLow], kFromField, 1, 1000,
-          kMutable, "Share of low-priority requests under weighted scheduling."),
+          kMutable, "Share of low-priority requests under weighted scheduling.", "runtime.priority.low_priority_weight"),
       Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
           kMutable,
           "Number of high-priority batches that wait for a worker when their queue is full. The "
-          "server "
-          "does not read from the clients whose batches are queued beyond it."),
+          "server does not read from the clients whose batches are queued beyond it."),
       Int("runtime.priority.queue-normal", &o.channel.capacity[kNormal], kFromField, 16, kQueueMax,
           kMutable, "Like queue-high, for normal priority."),
       Int("runtime.priority.queue-low", &o.channel.capacity[kLow], kFromField, 16, kQueueMax,

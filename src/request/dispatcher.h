@@ -195,12 +195,8 @@ class LoopState {
   const LatencySum& latency_of_others() const { return others_; }
 
   // Returns the mean response time since the last call, or -1 if no timed batch has finished. This
-  // method and TakeDelayUs must always be called from the same thread, which need not be the
-  // loop's.
+  // method must always be called from the same thread, which need not be the loop's.
   int64_t TakeResponseUs();
-  // Returns how long the loop's current iteration has been running, or its average iteration time
-  // if that is longer. The average is ignored if the loop has been idle since the last call.
-  int64_t TakeDelayUs();
 
  private:
   net::Loop* const loop_;
@@ -218,10 +214,9 @@ class LoopState {
   std::atomic<uint64_t> response_ns_{0};
   std::atomic<uint64_t> responses_{0};
 
-  // Used only by the thread that calls TakeResponseUs and TakeDelayUs.
+  // Used only by the thread that calls TakeResponseUs.
   uint64_t seen_response_ns_ = 0;
   uint64_t seen_responses_ = 0;
-  uint64_t seen_events_ = 0;
 };
 
 // --- the dispatcher ---

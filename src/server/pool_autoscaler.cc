@@ -7,6 +7,7 @@
 #include <cmath>
 #include <deque>
 #include <string>
+#include <utility>
 
 #include "base/log.h"
 #include "base/thread.h"
@@ -18,6 +19,10 @@ namespace {
 
 void ToGain(const config::Value& percent, double* gain) {
   *gain = static_cast<double>(percent.number) / 100;
+}
+
+double PercentOf(int64_t part, int64_t whole) {
+  return part >= whole ? 100 : 100 * static_cast<double>(part) / static_cast<double>(whole);
 }
 
 void AddPoolSizeStats(const metrics::Value& wanted, const metrics::Value& alive,
@@ -144,10 +149,9 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
   const scheduler::WorkerPoolStats workers = sources_.workers->stats();
   MutexLock lock(mu_);
   const scheduler::ScalerOptions& bounds = options_.scaler;
-  constexpr metrics::Metric kPressure = {
-      "kiwi_runtime_pressure_seconds",
-      "Load measure that resizes a pool: event-loop delay (network) or response time (storage).",
-      metrics::kFromUs};
+  constexpr metrics::Metric kBusy = {"kiwi_runtime_busy_ratio",
+                                     "Recent share of the time in which a pool's threads worked.",
+                                     0.01};
   rows.Field("scaling", options_.enabled ? "yes" : "no");
 
   const metrics::Rows network = rows.With("runtime", "network", "network_");
@@ -157,7 +161,11 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
                {"kiwi_runtime_connection_moves_total",
                 "Connections that were asked to move to another event loop."},
                loops.moves_asked);
-  network.Gauge("delay_us", kPressure, seen_.loop_delay_us);
+  network.Gauge("busy_percent", kBusy, std::lround(scaler_.network_busy_percent()));
+  rows.Gauge(
+      "network_waiting",
+      {"kiwi_runtime_waiting_sessions", "Sessions that wait for their turn on an event loop."},
+      seen_.network_queued);
   AddGrowthStats(scaler_.network(), seen_.now_ms, network);
 
   const metrics::Rows storage = rows.With("runtime", "storage", "storage_");
@@ -171,7 +179,11 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
                   {"kiwi_runtime_reserve_tasks_total",
                    "Tasks run by the reserve worker, which only takes critical and high priority."},
                   workers.reserve_tasks);
-  storage.Gauge("response_us", kPressure, seen_.response_us);
+  storage.Gauge("busy_percent", kBusy, std::lround(scaler_.storage_busy_percent()));
+  storage.Gauge(
+      "response_us",
+      {"kiwi_runtime_pressure_seconds", "Response time of the storage pool.", metrics::kFromUs},
+      seen_.response_us);
   AddGrowthStats(scaler_.storage(), seen_.now_ms, storage);
 
   rows.Gauge("scaling_storage_first",
@@ -202,26 +214,44 @@ void PoolAutoscaler::Run() {
   }
 }
 
+void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
+  const int64_t now_ns = sources_.clock->MonotonicNs();
+  const int64_t passed_ns = std::max<int64_t>(1, now_ns - std::exchange(sampled_at_ns_, now_ns));
+  const std::map<const net::Loop*, int64_t> before = std::exchange(busy_ns_, {});
+  std::map<const net::Loop*, int64_t>& totals = busy_ns_;
+  int64_t busy_ns = 0;
+  sources_.loops->ForEachLoop([&](net::Loop& loop) {
+    o->network_queued += loop.waiting();
+    const int64_t total_ns = totals[&loop] = loop.total_busy_ns();
+    const auto seen = before.find(&loop);
+    busy_ns +=
+        std::clamp<int64_t>(total_ns - (seen == before.end() ? 0 : seen->second), 0, passed_ns);
+  });
+  o->network_threads = sources_.loops->size();
+  o->network_busy_percent = PercentOf(busy_ns, passed_ns * o->network_threads);
+  if (o->network_busy_percent >= options_.scaler.busy_high_percent &&
+      o->network_threads < options_.scaler.network.max) {
+    o->idle_cores = idle_cores_.Measure(now_ns);
+  } else {
+    idle_cores_.Reset();
+  }
+}
+
 scheduler::Observation PoolAutoscaler::Observe() {
   scheduler::Observation o;
   o.now_ms = sources_.clock->MonotonicNs() / 1'000'000;
-  o.network_threads = sources_.loops->size();
-  o.network_queued = sources_.backpressure->waiting_requests.load(std::memory_order_relaxed);
+  ObserveLoops(&o);
   int64_t response_us = -1;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
-    request::LoopState& state = request::LoopState::Of(loop);
-    const int64_t delay_us = state.TakeDelayUs();
-    o.loop_delay_us = std::max(o.loop_delay_us, delay_us);
-    o.loop_delay_sum_us += delay_us;
-    response_us = std::max(response_us, state.TakeResponseUs());
+    response_us = std::max(response_us, request::LoopState::Of(loop).TakeResponseUs());
   });
   // If no batch has finished since the last sample, reuse the previous response time as long as
   // requests are in flight.
   if (response_us < 0) response_us = sources_.dispatcher->under_way() > 0 ? responded_us_ : 0;
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
-  // Count only the tasks that need a worker, because the net loops run the others.
   o.storage_queued = sources_.channel->total_depth();
+  o.storage_busy_percent = PercentOf(sources_.workers->busy(), o.storage_threads);
   if (keyspace::Tier* const tier = keyspace::Tier::Get())
     o.storage_reads = tier->store().running_reads();
   // Detect a stall, in which tasks are queued but none finishes, because the disk hangs or all
@@ -269,20 +299,32 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
       Int("runtime.network-threads-min", &o.scaler.network.min, kFromField, 1, 256, kMutable,
-          "Minimum number of event loops.")
+          "Minimum number of event loops.", "runtime.scaling.min_network_threads")
           .AtMost("runtime.network-threads-max"),
       Int("runtime.network-threads-max", &o.scaler.network.max, "64", 1, 256, kMutable,
           "Maximum number of event loops. It is limited to the cores that the process may use, "
-          "unless the minimum is higher."),
+          "unless the minimum is higher.",
+          "runtime.scaling.max_network_threads"),
       Int("runtime.storage-threads-min", &o.scaler.storage.min, kFromField, 1, 256, kMutable,
-          "Minimum number of storage workers.")
+          "Minimum number of storage workers.", "runtime.scaling.min_storage_threads")
           .AtMost("runtime.storage-threads-max"),
       Int("runtime.storage-threads-max", &o.scaler.storage.max, kFromField, 1, 256, kMutable,
-          "Maximum number of storage workers."),
+          "Maximum number of storage workers.", "runtime.scaling.max_storage_threads"),
       Bool("runtime.scaling.enabled", &o.enabled, kFromField, kMutable,
            "Resize both thread pools between their minimum and maximum."),
       Int("runtime.scaling.interval-ms", &o.scaler.interval_ms, kFromField, 5, 1000, kMutable,
-          "Milliseconds between two measurements of the load."),
+          "Milliseconds between two measurements of the load.",
+          "runtime.scaling.evaluation_interval_ms"),
+      Int("runtime.scaling.grow-busy-percent", &o.scaler.busy_high_percent, kFromField, 1, 100,
+          kMutable,
+          "Grow the event loops when they are busy for this percentage of the time and a core is "
+          "idle. Grow the storage workers only when this percentage of them is busy.",
+          "runtime.scaling.scale_up_threshold"),
+      Int("runtime.scaling.shrink-busy-percent", &o.scaler.busy_low_percent, kFromField, 0, 99,
+          kMutable,
+          "Shrink a pool only while its threads are busy for at most this percentage of the time.",
+          "runtime.scaling.scale_down_threshold")
+          .Below("runtime.scaling.grow-busy-percent"),
       Int("runtime.scaling.grow-sustain-ms", &o.scaler.network.grow_sustain_ms, kFromField, 0,
           60000, kMutable, "Grow a pool after its load was high for this many milliseconds."),
       Int("runtime.scaling.shrink-sustain-ms", &o.scaler.network.shrink_sustain_ms, kFromField, 0,
@@ -303,22 +345,17 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           kMutable, "Number of event loops removed at a time."),
       Int("runtime.scaling.network-queue-high", &o.scaler.network_queue_high, kFromField, 1,
           kIntMax, kMutable,
-          "Grow the event loops when more parsed requests than this are waiting because the "
-          "channel is full."),
+          "Grow the event loops when more connections than this wait for their turn."),
       Int("runtime.scaling.network-queue-low", &o.scaler.network_queue_low, kFromField, 0, kIntMax,
           kMutable,
-          "Shrink the event loops when fewer parsed requests than this wait. Lower values keep "
+          "Shrink the event loops when fewer connections than this wait. Lower values keep "
           "threads longer.")
           .Below("runtime.scaling.network-queue-high"),
-      Int("runtime.scaling.network-delay-high-us", &o.scaler.loop_delay_high_us, kFromField, 1,
-          kIntMax, kMutable,
-          "Grow the event loops when one iteration of a loop takes longer than this many "
-          "microseconds."),
-      Int("runtime.scaling.network-delay-low-us", &o.scaler.loop_delay_low_us, kFromField, 0,
-          kIntMax, kMutable,
-          "Shrink the event loops only if one iteration of the remaining loops would take less "
-          "than this many microseconds on average.")
-          .Below("runtime.scaling.network-delay-high-us"),
+      // Files that --print-config of version 0.12 has written contain these two options.
+      Int("runtime.scaling.network-delay-high-us", {}, "2000", 1, kIntMax,
+          config::kNoEffect | kTestOnly, "Replaced by grow-busy-percent."),
+      Int("runtime.scaling.network-delay-low-us", {}, "1500", 0, kIntMax,
+          config::kNoEffect | kTestOnly, "Replaced by shrink-busy-percent."),
       Int("runtime.scaling.storage-increment", &o.scaler.storage.grow_by, kFromField, 1, 64,
           kMutable, "Number of storage workers added at a time."),
       Int("runtime.scaling.storage-decrement", &o.scaler.storage.shrink_by, kFromField, 1, 64,
@@ -332,12 +369,9 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           .Below("runtime.scaling.storage-queue-high"),
       Int("runtime.scaling.storage-response-high-us", &o.scaler.response_high_us, kFromField, 1,
           kIntMax, kMutable,
-          "Grow the storage workers when their response time exceeds this many microseconds. They "
+          "Grow the storage workers when their response time exceeds this many microseconds while "
+          "batches are queued. They "
           "then grow before the event loops."),
-      Int("runtime.scaling.storage-response-low-us", &o.scaler.response_low_us, kFromField, 0,
-          kIntMax, kMutable | kTestOnly,
-          "Shrink the storage workers only if their response time is below this many microseconds, "
-          "and below half of storage-response-high-us."),
       Int("runtime.scaling.backpressure-rate-max", &o.scaler.backpressure_rate_max, kFromField, 1,
           kIntMax, kMutable,
           "Do not grow the event loops while there are more backpressure events per second than "
@@ -355,9 +389,6 @@ AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options) {
   // Running more loops than cores gains nothing, so cap the maximum at the core count, but never
   // below the configured minimum.
   network.max = std::max(network.min, std::min(network.max, static_cast<int>(CoreCount())));
-  // Operators set only the upper threshold, so the lower one must give way to it.
-  options.scaler.response_low_us =
-      std::min(options.scaler.response_low_us, options.scaler.response_high_us / 2);
   storage.grow_sustain_ms = network.grow_sustain_ms;
   storage.shrink_sustain_ms = network.shrink_sustain_ms;
   storage.min_gain = network.min_gain;

@@ -1,10 +1,11 @@
-// Resizes the pools of net loops and workers. Every few milliseconds it samples queues and delays,
+// Resizes the pools of net loops and workers. Every few milliseconds it samples their load,
 // and asks the scaler (base/scheduler/scaler.h). It has its own thread, because resizing may wait
 // for other threads.
 #pragma once
 
 #include <array>
 #include <cstdint>
+#include <map>
 
 #include "base/clock.h"
 #include "base/metrics/report.h"
@@ -17,6 +18,7 @@
 #include "net/loop_pool.h"
 #include "request/dispatcher.h"
 #include "request/stats.h"
+#include "server/idle_cores.h"
 
 namespace kiwi::raft {
 class Node;
@@ -62,6 +64,7 @@ class PoolAutoscaler {
  private:
   void Run();
   scheduler::Observation Observe() KIWI_REQUIRES(mu_);
+  void ObserveLoops(scheduler::Observation* o) KIWI_REQUIRES(mu_);
   scheduler::ScalerDecision Decide() KIWI_REQUIRES(mu_);
   void Resize(const scheduler::ScalerDecision& decision);
 
@@ -72,6 +75,10 @@ class PoolAutoscaler {
   scheduler::Scaler scaler_ KIWI_GUARDED_BY(mu_);
   scheduler::Observation seen_ KIWI_GUARDED_BY(mu_);
   scheduler::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
+  // The time of the last sample, and each loop's Loop::total_busy_ns then.
+  int64_t sampled_at_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  std::map<const net::Loop*, int64_t> busy_ns_ KIWI_GUARDED_BY(mu_);
+  IdleCores idle_cores_ KIWI_GUARDED_BY(mu_);
   // The response latency of the previous sample, reused if requests are in flight but none has
   // finished.
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;

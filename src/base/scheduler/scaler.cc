@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <cmath>
 
 namespace kiwi::scheduler {
 
@@ -146,12 +147,14 @@ namespace {
 // does not inflate it.
 constexpr int64_t kEventWindowMs = 1000;
 
-// Weight of the latest observation in the average delay.
-constexpr double kDelayWeight = 1.0 / 16;
+// The time constant of the moving averages.
+constexpr double kAverageMs = 400;
+// The idle processor time that counts as an idle core. No core is idle all the time.
+constexpr double kIdleCore = 0.75;
 
-Pressure PressureOf(double load, bool all_low) {
-  if (load >= 1) return Pressure::kHigh;
-  return all_low ? Pressure::kLow : Pressure::kBetween;
+Pressure PressureOf(bool high, bool low) {
+  if (high) return Pressure::kHigh;
+  return low ? Pressure::kLow : Pressure::kBetween;
 }
 
 double Ratio(double value, double threshold) { return threshold > 0 ? value / threshold : 0; }
@@ -169,34 +172,42 @@ void Scaler::SetOptions(const ScalerOptions& options) {
 
 bool Scaler::BackpressurePauses(const Observation& o) {
   backpressure_.push_back({o.now_ms, o.backpressure_events});
-  while (o.now_ms - backpressure_.front().at_ms > kEventWindowMs) backpressure_.pop_front();
+  while (backpressure_.size() > 1 && o.now_ms - backpressure_[1].at_ms >= kEventWindowMs)
+    backpressure_.pop_front();
+  const auto span_ms =
+      static_cast<double>(std::max(kEventWindowMs, o.now_ms - backpressure_.front().at_ms));
   const uint64_t events = o.backpressure_events - backpressure_.front().events;
-  if (static_cast<double>(events) * 1000 / kEventWindowMs > options_.backpressure_rate_max) {
+  if (static_cast<double>(events) * 1000 / span_ms > options_.backpressure_rate_max) {
     pause_until_ms_ = o.now_ms + options_.backpressure_pause_ms;
   }
   return o.now_ms < pause_until_ms_;
 }
 
-PoolInput Scaler::NetworkInput(const Observation& o) {
+void Scaler::AverageBusy(const Observation& o) {
+  const double weight = std::min(1.0, static_cast<double>(o.now_ms - observed_at_ms_) / kAverageMs);
+  observed_at_ms_ = o.now_ms;
+  average_network_busy_percent_ +=
+      (o.network_busy_percent - average_network_busy_percent_) * weight;
+  average_storage_busy_percent_ +=
+      (o.storage_busy_percent - average_storage_busy_percent_) * weight;
+}
+
+PoolInput Scaler::NetworkInput(const Observation& o) const {
   const double queued = static_cast<double>(o.network_queued);
-  const auto high_us = static_cast<double>(options_.loop_delay_high_us);
   const double queue_load = Ratio(queued, options_.network_queue_high);
+  const double busy_load = Ratio(o.network_busy_percent, options_.busy_high_percent);
+  const bool short_queue = queued <= options_.network_queue_low;
   PoolInput in;
   in.now_ms = o.now_ms;
   in.threads = o.network_threads;
   in.commands_done = o.commands_done;
-  in.load = std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_sum_us), high_us));
+  in.load = std::max(queue_load, busy_load * o.network_threads);
   in.pressure = PressureOf(
-      std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
-      queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
-  // Cap the delay, because an iteration that was preempted by another process takes long, but says
-  // little about the load.
-  const double delay_sum_us =
-      std::min(static_cast<double>(o.loop_delay_sum_us), high_us * o.network_threads);
-  average_delay_sum_us_ += (delay_sum_us - average_delay_sum_us_) * kDelayWeight;
-  in.may_shrink = queued <= options_.network_queue_low &&
-                  average_delay_sum_us_ <= static_cast<double>(options_.loop_delay_low_us) *
-                                               std::max(1, o.network_threads - 1);
+      queue_load >= 1 || busy_load >= 1,
+      short_queue && o.network_busy_percent * o.network_threads <= options_.busy_low_percent);
+  in.may_grow = queue_load >= 1 || o.idle_cores >= kIdleCore;
+  in.may_shrink =
+      short_queue && std::round(average_network_busy_percent_) <= options_.busy_low_percent;
   return in;
 }
 
@@ -214,21 +225,27 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
   // dominate the throughput.
   const bool reading = o.storage_queued > 0 && 2 * o.storage_reads > o.storage_threads;
   if (reading) in.load = std::max(in.load, 1.0);
-  in.pressure = PressureOf(
-      in.load, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
-  in.may_shrink = in.pressure == Pressure::kLow;
+  const bool short_queue = queued <= options_.storage_queue_low;
+  // A slow sync raises the response time too, but then no task waits for a worker.
+  const bool lacks_workers =
+      o.storage_queued > 0 && o.storage_busy_percent >= options_.busy_high_percent;
+  in.pressure = PressureOf(lacks_workers && in.load >= 1,
+                           short_queue && o.storage_busy_percent <= options_.busy_low_percent);
+  in.may_shrink =
+      short_queue && std::round(average_storage_busy_percent_) <= options_.busy_low_percent;
   in.stalled = reading || o.storage_stalled_ms >= kEvaluateAfterMs;
   return in;
 }
 
 ScalerDecision Scaler::Evaluate(const Observation& o) {
+  AverageBusy(o);
   const PoolInput storage = StorageInput(o);
   PoolInput network = NetworkInput(o);
   ScalerDecision decision;
   decision.backpressure_pause = BackpressurePauses(o);
   decision.storage_first = o.response_us >= options_.response_high_us ||
                            storage_.WantsToGrow(storage) || storage_.evaluating();
-  network.may_grow = !decision.backpressure_pause && !decision.storage_first;
+  network.may_grow &= !decision.backpressure_pause && !decision.storage_first;
   decision.storage_threads = storage_.Evaluate(storage);
   decision.network_threads = network_.Evaluate(network);
   return decision;

@@ -47,7 +47,7 @@ struct PoolInput {
   uint64_t commands_done = 0;  // Total since startup.
   // Tasks wait for threads that are blocked. The pool then grows whatever its throughput does.
   bool stalled = false;
-  bool may_grow = true;     // False during backpressure, or if the other pool must grow first.
+  bool may_grow = true;     // False if another thread cannot help, however high the load is.
   bool may_shrink = false;  // the load is low enough for fewer threads
 };
 
@@ -135,22 +135,22 @@ struct ScalerOptions {
   PoolScalerOptions network = {.min = 1, .max = 4};
   PoolScalerOptions storage = {.min = 1, .max = 8};
 
-  // The network pool has two load signals: the number of parsed commands that are waiting for the
-  // channel, and the delay of one loop iteration. The load is high if either signal is high, and
-  // low if both are low. When judging whether a new loop has helped, the scaler sums the signals
-  // over all loops, because adding a loop always lowers the per-loop values. The pool may shrink if
-  // the same total delay, spread over fewer loops, would still be low.
+  // How busy the threads of a pool are, in percent of their time. A pool shrinks only while the
+  // recent average is at most the low value, and its queue is at most its own low threshold.
+  double busy_high_percent = 80;
+  double busy_low_percent = 30;
+
+  // The network pool grows if too many sessions wait for their turn, or if the loops are busy while
+  // a core is idle. When judging whether a new loop has helped, the scaler sums the signals over
+  // all loops, because adding a loop always lowers the per-loop values.
   double network_queue_high = 256;
   double network_queue_low = 16;
-  int64_t loop_delay_high_us = 2000;
-  int64_t loop_delay_low_us = 1500;
 
-  // The storage pool has two signals: the number of queued tasks, and the time from dequeuing a
-  // task to its completion.
+  // The storage pool grows only while tasks are queued and the workers are busy. In addition, the
+  // queue must be long, or the time from dequeuing a task to its completion.
   double storage_queue_high = 64;
   double storage_queue_low = 4;
   int64_t response_high_us = 20'000;
-  int64_t response_low_us = 5000;
 
   // The network pool stops growing while there are more than backpressure_rate_max backpressure
   // events per second, and for backpressure_pause_ms afterwards.
@@ -161,11 +161,12 @@ struct ScalerOptions {
 struct Observation {
   int64_t now_ms = 0;  // monotonic
   int network_threads = 0;
-  size_t network_queued = 0;
-  int64_t loop_delay_us = 0;      // The iteration delay of the slowest net loop.
-  int64_t loop_delay_sum_us = 0;  // The sum of the iteration delays of all net loops.
+  size_t network_queued = 0;        // The sessions that wait for their turn, on all loops.
+  double network_busy_percent = 0;  // The mean of the loops since the last observation.
+  double idle_cores = 0;            // Needed only while network_busy_percent is high.
   int storage_threads = 0;
   size_t storage_queued = 0;
+  double storage_busy_percent = 0;  // The share of the workers that run a task.
   int64_t response_us = 0;
   int64_t storage_stalled_ms = 0;  // For how long tasks have been queued while none has finished.
   int storage_reads = 0;           // Reads of the cold store that are under way.
@@ -190,6 +191,9 @@ class Scaler {
 
   const PoolScaler& network() const { return network_; }
   const PoolScaler& storage() const { return storage_; }
+  // Moving averages of the observed values, by which the pools shrink.
+  double network_busy_percent() const { return average_network_busy_percent_; }
+  double storage_busy_percent() const { return average_storage_busy_percent_; }
   void SetOptions(const ScalerOptions& options);
 
  private:
@@ -198,16 +202,19 @@ class Scaler {
     uint64_t events;
   };
   bool BackpressurePauses(const Observation& o);
-  PoolInput NetworkInput(const Observation& o);
+  void AverageBusy(const Observation& o);
+  PoolInput NetworkInput(const Observation& o) const;
   PoolInput StorageInput(const Observation& o) const;
 
   ScalerOptions options_;
   PoolScaler network_;
   PoolScaler storage_;
-  // Samples of the backpressure event counter over the last second.
+  // Samples of the backpressure event counter that span at least a second.
   std::deque<Sample> backpressure_;
   int64_t pause_until_ms_ = 0;
-  double average_delay_sum_us_ = 0;
+  int64_t observed_at_ms_ = 0;
+  double average_network_busy_percent_ = 0;
+  double average_storage_busy_percent_ = 0;
 };
 
 }  // namespace kiwi::scheduler

@@ -270,6 +270,58 @@ def test_a_failed_growth_is_reverted(start_node):
         assert "cause=failed-growth" in figures["storage_resize_0"], figures
 
 
+def test_a_slow_disk_adds_no_workers(start_node):
+    node = start_node(FAULTS | {"runtime.scaling.storage-response-high-us": 1000})
+    client = node.client()
+    ok(client.command("FAULT.INJECT", "slow-disk", 200))
+    for i in range(3):
+        ok(client.command("SET", "k", i))
+    assert runtime(client)["storage_grown"] == "0"
+
+
+def test_workers_shrink_only_below_the_threshold(start_node):
+    node = start_node({"runtime.storage-threads-min": 2, "runtime.scaling.shrink-sustain-ms": 0,
+                       "runtime.scaling.shrink-busy-percent": 10})
+    control = node.client()
+    with flood(node, clients=1):
+        wait_until("one of two workers is busy", lambda: int(runtime(control)["storage_busy_percent"]) >= 30)
+        ok(control.command("CONFIG", "SET", "runtime.storage-threads-min", 1))
+        wait_until("the scaler has looked again", lambda: int(runtime(control)["storage_busy_percent"]) >= 40)
+        assert runtime(control)["storage_shrunk"] == "0"
+        ok(control.command("CONFIG", "SET", "runtime.scaling.shrink-busy-percent", 79))
+        wait_until("the pool shrinks", lambda: runtime(control)["storage_shrunk"] != "0")
+
+
+@pytest.mark.needs("namespaces")
+def test_busy_loops_grow_only_while_a_core_is_idle(tmp_path):
+    """The server reads a prepared /proc/stat. If that is empty, all time that the server does not use is idle."""
+    if len(os.sched_getaffinity(0)) < 2:
+        return
+    stat = tmp_path / "stat"
+    never_idle = "cpu\n" + "".join(f"cpu{core} 1 1 1 1 1\n" for core in os.sched_getaffinity(0))
+    stat.write_text(never_idle)
+    node = Server({"runtime.scaling.grow-busy-percent": 1, "runtime.scaling.shrink-busy-percent": 0})
+    control = start_after(node, f"mount --bind {stat} /proc/stat").client()
+
+    def grown_after_work():
+        control.pipeline([("GET", "k")] * 1000)
+        return runtime(control)["network_grown"] != "0"
+
+    def stays():
+        end = time.monotonic() + 0.5  # The scaler takes 20 samples meanwhile.
+        while time.monotonic() < end:
+            if grown_after_work():
+                return False
+        return True
+
+    assert stays(), "no core is idle"
+    ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 100))
+    stat.write_text("")
+    assert stays(), "the loop is not busy enough"
+    ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 1))
+    wait_until("the loops grow", grown_after_work, 20, 0.001)
+
+
 def test_one_long_task_holds_up_nobody(node, client):
     """MIGRATE occupies the only worker while it waits for a server that does not answer."""
     other = node.client()

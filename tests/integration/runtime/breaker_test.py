@@ -96,9 +96,14 @@ def under_load(server, **clients):
 
 @pytest.mark.slow
 def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
-    """Low opens first and then Normal, while High and the operator continue. All close once the disk recovers."""
+    """The network pool may not grow. Low opens first and then Normal, while High and the
+    operator continue. All breakers close once the disk recovers.
+    """
     # Each threshold is out of reach until its step, so that a busy machine cannot change the order.
-    options = BREAKER | FAULTS | {"runtime.breaker.window-ms": 1000}
+    options = BREAKER | FAULTS | {
+        "runtime.breaker.window-ms": 1000,
+        "runtime.scaling.storage-response-high-us": 60_000_000,
+    }
     node = start_node(options)
     operator = node.client()
 
@@ -112,6 +117,9 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         applied = int(info(operator, "raft")["raft_applied_index"])
         fault = operator.command("FAULT.INJECT", "slow-disk", 1500)
         assert not isinstance(fault, RespError), fault
+
+        configure("scaling.storage-response-high-us", 40000)
+        wait_until("storage comes first", lambda: runtime(operator)["scaling_storage_first"] == "1")
 
         configure("breaker.timeout-low-ms", 250)
         seen = wait_until("a breaker opens", lambda: transitions(operator))
@@ -449,7 +457,7 @@ def test_backpressure_is_reported(start_node):
 
 @pytest.mark.smoke
 def test_user_priority_overrides_command_priority(start_node):
-    """user-priorities sets the level of all the user's commands, even high ones. CLIENT PRIORITY still overrides it."""
+    """user-priorities sets the level of all the user's commands, even high ones, and limits CLIENT PRIORITY."""
     node = start_node({"runtime.priority.high-commands": "get"})
     operator = node.client()
     operator.command("CLIENT", "PRIORITY", "normal")
@@ -473,7 +481,7 @@ def test_user_priority_overrides_command_priority(start_node):
     assert operator.command("CONFIG", "SET", "runtime.priority.user-priorities", "default low") == "OK"
     assert levels_of("GET", "k") == ["low"] and levels_of("SET", "k", 1) == ["low"]
     assert client.command("CLIENT", "PRIORITY", "high") == "OK"
-    assert levels_of("SET", "k", 1) == ["high"]
+    assert levels_of("SET", "k", 1) == ["low"]
     client.close()
 
 

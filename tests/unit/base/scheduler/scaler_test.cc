@@ -26,7 +26,8 @@ Observation Calm() {
   o.network_threads = o.storage_threads = 2;
   o.network_queued = 20;  // between low (16) and high (256)
   o.storage_queued = 10;  // between low (4) and high (64)
-  o.loop_delay_us = 1000;
+  o.network_busy_percent = 50;
+  o.storage_busy_percent = 100;
   o.response_us = 10'000;
   return o;
 }
@@ -65,9 +66,17 @@ TEST(Scaler, DecidesAsTableSays) {
       {"half of them do", [](Observation& o) { o.storage_reads = 1; }, 2, 2},
       {"they read, but no task waits",
        [](Observation& o) { o.storage_reads = 2, o.storage_queued = 0; }, 2, 2},
-      {"commands that the channel does not take", [](Observation& o) { o.network_queued = 256; }, 3,
-       2},
-      {"a long loop iteration", [](Observation& o) { o.loop_delay_us = 2000; }, 3, 2},
+      {"a slow disk, but no task waits",
+       [](Observation& o) { o.response_us = 50'000, o.storage_queued = 0; }, 2, 2},
+      {"tasks wait, but not for lack of workers",
+       [](Observation& o) { o.storage_queued = 1000, o.storage_busy_percent = 50; }, 2, 2},
+      {"many sessions wait for their turn", [](Observation& o) { o.network_queued = 256; }, 3, 2},
+      {"busy loops and an idle core",
+       [](Observation& o) { o.network_busy_percent = 80, o.idle_cores = 1; }, 3, 2},
+      {"busy loops, but no idle core",
+       [](Observation& o) { o.network_busy_percent = 100, o.idle_cores = 0.5; }, 2, 2},
+      {"an idle core, but loops with time to spare",
+       [](Observation& o) { o.network_busy_percent = 79, o.idle_cores = 1; }, 2, 2},
       {"both high: storage first",
        [](Observation& o) { o.network_queued = 1000, o.storage_queued = 1000; }, 2, 3},
       {"storage slow: the network waits",
@@ -86,8 +95,8 @@ TEST(Scaler, DecidesAsTableSays) {
        2},
       {"over the maximum", [](Observation& o) { o.network_threads = 6; }, 4, 2},
       {"under the minimum", [](Observation& o) { o.storage_threads = 0; }, 2, 1},
-      {"low, but not for long", [](Observation& o) { o.storage_queued = 0, o.response_us = 0; }, 2,
-       2},
+      {"low, but not for long",
+       [](Observation& o) { o.storage_queued = 0, o.storage_busy_percent = 0; }, 2, 2},
   };
   for (const Row& row : table) {
     Scaler scaler(TestScalerOptions());
@@ -114,7 +123,7 @@ TEST(Scaler, IncrementsAndDecrementsAreOptions) {
   o = Calm();
   o.storage_threads = 6;
   o.storage_queued = 0;
-  o.response_us = 0;
+  o.storage_busy_percent = 0;
   Scaler other(options);
   EXPECT_EQ(other.Evaluate(o).storage_threads, 6);
   o.now_ms += 1000;
@@ -128,7 +137,7 @@ TEST(Scaler, ShortDipDoesNotShrink) {
     o.now_ms += 50;
     const bool busy = i % 19 == 0;  // every 950 ms
     o.storage_queued = busy ? 10 : 0;
-    o.response_us = 0;
+    o.storage_busy_percent = busy ? 100 : 0;
     EXPECT_EQ(scaler.Evaluate(o).storage_threads, 2) << "at " << o.now_ms;
   }
 }
@@ -188,6 +197,15 @@ TEST(Scaler, BackpressurePausesNetworkGrowth) {
   EXPECT_LE(o.now_ms - begin, 3100);  // a second until the rate has fallen, then the pause
 }
 
+TEST(Scaler, NoticesBackpressureWithLongIntervals) {
+  Scaler scaler(TestScalerOptions());
+  Observation o = Calm();
+  scaler.Evaluate(o);
+  o.now_ms += 1001;
+  o.backpressure_events += 100;
+  EXPECT_TRUE(scaler.Evaluate(o).backpressure_pause);
+}
+
 // --- simulated traces ---
 
 // Simulates workers that each serve `per_worker` commands per second, up to a total of `ceiling` (a
@@ -219,6 +237,7 @@ struct Simulation {
       o.network_threads = 1;
       o.storage_threads = threads_;
       o.storage_queued = static_cast<size_t>(queue_);
+      o.storage_busy_percent = queue_ > 0 ? 100 : 100 * served / (threads_ * per_worker * seconds);
       o.response_us = 1000;
       o.commands_done = static_cast<uint64_t>(done);
       threads_ = scaler.Evaluate(o).storage_threads;
@@ -305,7 +324,7 @@ TEST(ScalerTrace, RequiresGainInProportionToGrowth) {
   EXPECT_EQ(threads_with_ceiling(55'000), 6) << "10 % is enough for a sixth";
 }
 
-// Splitting the same work over two loops halves each one's delay, which must not count as a gain.
+// Splitting the same work over two loops makes each one less busy, which must not count as a gain.
 TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
@@ -315,8 +334,8 @@ TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   o.storage_queued = 0;
   o.response_us = 0;
   for (o.now_ms = 0; o.now_ms < 5000; o.now_ms += options.interval_ms) {
-    o.loop_delay_sum_us = 2400;
-    o.loop_delay_us = 2400 / o.network_threads;
+    o.idle_cores = 1;
+    o.network_busy_percent = 95.0 / o.network_threads;
     o.commands_done += o.network_threads == 1 ? 10'000 : 9500;
     o.network_threads = scaler.Evaluate(o).network_threads;
   }
@@ -327,25 +346,24 @@ TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   EXPECT_EQ(scaler.network().history()[1].cause, ResizeCause::kFailedGrowth);
 }
 
-// Runs two loops with this delay each. Every tenth observation sees an interrupted iteration.
-int LoopsAfterFiveSeconds(int64_t delay_us) {
+// Runs two loops that are this busy. Every tenth observation sees an interrupted iteration.
+int LoopsAfterFiveSeconds(double busy_percent) {
   const ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
   Observation o = Calm();
   o.network_queued = 0;
   int looks = 0;
   for (o.now_ms = 0; o.now_ms < 5000; o.now_ms += options.interval_ms) {
-    o.loop_delay_us = ++looks % 10 == 0 ? 4000 : delay_us;
-    o.loop_delay_sum_us = delay_us + o.loop_delay_us;
+    o.network_busy_percent = ++looks % 10 == 0 ? 100 : busy_percent;
     o.commands_done += 1000;
     o.network_threads = scaler.Evaluate(o).network_threads;
   }
   return o.network_threads;
 }
 
-TEST(ScalerTrace, ShrinksIfRemainingLoopsHaveLowDelay) {
-  EXPECT_EQ(LoopsAfterFiveSeconds(400), 1);
-  EXPECT_EQ(LoopsAfterFiveSeconds(1000), 2) << "one loop would take 2 ms an iteration";
+TEST(ScalerTrace, ShrinksIfLoopsAreMostlyIdle) {
+  EXPECT_EQ(LoopsAfterFiveSeconds(15), 1);
+  EXPECT_EQ(LoopsAfterFiveSeconds(40), 2);
 }
 
 // A growth is not reverted just because the load ended before its evaluation.
@@ -358,6 +376,7 @@ TEST(ScalerTrace, DoesNotRevertGrowthAfterLoadEnded) {
     const bool loaded = o.now_ms < 100;
     o.storage_queued = loaded ? 100 : 0;
     o.response_us = loaded ? 10'000 : 0;
+    o.storage_busy_percent = loaded ? 100 : 0;
     o.commands_done += loaded ? 1000 : 0;
     o.storage_threads = scaler.Evaluate(o).storage_threads;
   }
