@@ -98,4 +98,4 @@ endif()
 kiwi_report_missing_dependencies()
 
 install(TARGETS kiwi-server kiwi-ctl)
-install(FILES conf/kiwi.conf conf/cache.conf DESTINATION ${CMAKE_INSTALL_DATADIR}/kiwi)
+install(FILES conf/kiwi.conf conf/cache.conf conf/runtime.conf DESTINATION ${CMAKE_INSTALL_DATADIR}/kiwi)

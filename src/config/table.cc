@@ -461,8 +461,11 @@ std::optional<size_t> FindOption(std::string_view section, std::string_view name
 }
 
 bool IsSection(std::string_view section) {
-  return std::ranges::any_of(Options(),
-                             [&](const OptionSpec& row) { return row.section == section; });
+  return std::ranges::any_of(Options(), [&](const OptionSpec& row) {
+    const size_t dot = row.alias.rfind('.');
+    return row.section == section ||
+           (dot != std::string_view::npos && row.alias.substr(0, dot) == section);
+  });
 }
 
 std::string NearestOption(std::string_view name) {

@@ -178,35 +178,14 @@ MetricsService::MetricsService(const MetricsOptions& options, const Sources& sou
       sources_(sources),
       clock_(sources.local.clock),
       interval_ms_(options.interval_ms) {
-  history_.SetSize(SamplesFor(options.interval_ms, options.retention_s));
+  history_.SetSpan(SamplesFor(options.interval_ms, options.retention_s));
   if (options.http.port == 0) return;
-  const auto scrape = [registry](metrics::Sections pages) -> HttpHandler {
-    return [registry, pages](const HttpRequest&) {
-      return HttpAnswer{.content_type = "text/plain; version=0.0.4; charset=utf-8",
-                        .body = registry->Collect(pages).MetricsText()};
-    };
-  };
-  constexpr metrics::Sections kAllPages =
-      metrics::kPageRuntime | metrics::kPageRaft | metrics::kPageStorage | metrics::kPageShard;
-  std::vector<HttpEndpoint::Route> routes = {
-      {"/metrics", scrape(kAllPages)},
-      {"/metrics/runtime", scrape(metrics::kPageRuntime)},
-      {"/metrics/raft", scrape(metrics::kPageRaft)},
-      {"/metrics/storage", scrape(metrics::kPageStorage)},
-      {"/metrics/shard", scrape(metrics::kPageShard)},
-      {"/health", [this](const HttpRequest&) { return Health(); }}};
+  std::vector<HttpEndpoint::Route> routes;
+  if (options.enabled) routes = MetricsRoutes(registry, profiler);
+  routes.push_back({"/health", [this](const HttpRequest&) { return Health(); }});
   for (auto& probe : ProbeRoutes([this] { return sources_.health->Current().ready(); })) {
     routes.push_back(std::move(probe));
   }
-  for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
-    routes.push_back(std::move(file));
-  }
-  constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
-  routes.push_back({"/page/history", [this](const HttpRequest&) { return History(); }, kBrowsers});
-  routes.push_back(
-      {"/page/top",
-       [this, profiler](const HttpRequest& request) { return Top(*profiler, request); },
-       kBrowsers});
   http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), sources.local.runtime());
   sources.local.runtime()->OnStop(runtime::Phase::kBeforeDrain, [this] {
     https_.reset();
@@ -216,6 +195,33 @@ MetricsService::MetricsService(const MetricsOptions& options, const Sources& sou
 
 MetricsService::~MetricsService() = default;
 
+std::vector<HttpEndpoint::Route> MetricsService::MetricsRoutes(const metrics::Registry* registry,
+                                                               Profiler* profiler) {
+  const auto scrape = [registry](metrics::Sections pages) -> HttpHandler {
+    return [registry, pages](const HttpRequest&) {
+      return HttpAnswer{.content_type = "text/plain; version=0.0.4; charset=utf-8",
+                        .body = registry->Collect(pages).MetricsText()};
+    };
+  };
+  constexpr metrics::Sections kAllPages =
+      metrics::kPageRuntime | metrics::kPageRaft | metrics::kPageStorage | metrics::kPageShard;
+  std::vector<HttpEndpoint::Route> routes = {{"/metrics", scrape(kAllPages)},
+                                             {"/metrics/runtime", scrape(metrics::kPageRuntime)},
+                                             {"/metrics/raft", scrape(metrics::kPageRaft)},
+                                             {"/metrics/storage", scrape(metrics::kPageStorage)},
+                                             {"/metrics/shard", scrape(metrics::kPageShard)}};
+  for (auto& file : StatusPageRoutes(scrape(kAllPages | metrics::kPageOverview))) {
+    routes.push_back(std::move(file));
+  }
+  constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
+  routes.push_back({"/page/history", [this](const HttpRequest&) { return History(); }, kBrowsers});
+  routes.push_back(
+      {"/page/top",
+       [this, profiler](const HttpRequest& request) { return Top(*profiler, request); },
+       kBrowsers});
+  return routes;
+}
+
 Status MetricsService::Start() {
   if (http_ != nullptr) KIWI_RETURN_IF_ERROR(http_->Start());
   if (http_ != nullptr && options_.http.behind_gateway) {
@@ -223,6 +229,7 @@ Status MetricsService::Start() {
                                             http_.get());
     KIWI_RETURN_IF_ERROR(https_->Start());
   }
+  if (!options_.enabled) return {};
   return thread_.StartLoop([this] {
     while (thread_.Sleep(std::chrono::nanoseconds(NsUntilSample()))) {
       if (NsUntilSample() <= 0) Sample();
@@ -231,7 +238,7 @@ Status MetricsService::Start() {
 }
 
 void MetricsService::SetHistory(int64_t interval_ms, int64_t retention_s) {
-  history_.SetSize(SamplesFor(interval_ms, retention_s));
+  history_.SetSpan(SamplesFor(interval_ms, retention_s));
   interval_ms_ = interval_ms;
   thread_.Wake();
 }

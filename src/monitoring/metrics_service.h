@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <memory>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/metrics/history.h"
@@ -27,7 +28,8 @@ class HttpsGateway;
 class Profiler;
 
 struct MetricsOptions {
-  HttpOptions http;                                    // Port 0 turns the endpoint off.
+  bool enabled = true;  // If false, the endpoint serves only health checks, and nothing is sampled.
+  HttpOptions http;     // Port 0 turns the endpoint off.
   tls::ClientAuth client_auth = tls::ClientAuth::kNo;  // Used only if http.behind_gateway is set.
   int64_t interval_ms = 1000;
   int64_t retention_s = 300;
@@ -70,6 +72,9 @@ class MetricsService {
   void AddStats(metrics::Report& out) const;
 
  private:
+  // Returns the routes of the metrics and of the status page.
+  std::vector<HttpEndpoint::Route> MetricsRoutes(const metrics::Registry* registry,
+                                                 Profiler* profiler);
   int64_t NsUntilSample() const;
   void Sample();
   HttpAnswer Health() const;

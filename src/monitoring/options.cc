@@ -75,6 +75,10 @@ config::Rows RecordingRows(RecordingOptions& o) {
 config::Rows MetricsRows(MetricsOptions& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
+      Bool("metrics.enabled", &o.enabled, kFromField, 0,
+           "no: keep no history, and serve neither /metrics nor the status page. INFO and the "
+           "health checks still work.",
+           "raft.metrics.enabled"),
       Text("metrics.bind", &o.http.bind, kFromField, 0,
            "IPv4 or IPv6 address of the HTTP endpoint. An address that other machines can reach "
            "needs a password or a token."),
@@ -97,9 +101,12 @@ config::Rows MetricsRows(MetricsOptions& o) {
           "Maximum number of requests per second to the endpoint. Further requests get status 429. "
           "0: no limit."),
       Int("metrics.interval-ms", &o.interval_ms, kFromField, 100, 3600000, kMutable,
-          "Milliseconds between two samples of the history (INFO history, RAFT.STATUS HISTORY)."),
+          "Milliseconds between two samples of the history (INFO history, RAFT.STATUS HISTORY).",
+          "raft.metrics.collection_interval_ms"),
       Int("metrics.retention-seconds", &o.retention_s, kFromField, 1, 86400, kMutable,
-          "Length of the history in seconds; it holds at most 10000 samples."),
+          "Length of the history in seconds. If that needs more than 10000 samples, all but the "
+          "newest 5000 are thinned out.",
+          "raft.metrics.retention_period_sec"),
   };
 }
 

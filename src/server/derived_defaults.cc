@@ -112,6 +112,11 @@ std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config:
   const uint64_t tier_bytes = config::ReadValues(memory::TierRows, values).memory_bytes;
   AddGrowthLimit(tier_bytes, &defaults);
   AddTierDefaults(tier_bytes, &defaults);
+  if (std::ranges::any_of(
+          std::array{"runtime.priority.weight-high", "runtime.priority.weight-normal",
+                     "runtime.priority.weight-low"},
+          configured))
+    defaults.push_back({"runtime.priority.scheduling", "weighted"});
   if (!is_image) return defaults;
   defaults.push_back({"dir", "."});
   defaults.push_back({"bind", "* -::*"});
