@@ -53,8 +53,8 @@ Status RunInParallel(const std::string& name, size_t threads, size_t count,
 // Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
 // Net loops must not block, nor may a thread that holds stripe locks (see ThreadMayBlock).
 //
-// MayBlock describes the thread, not the work. Slow work is marked by scheduler::Affinity for a
-// task, and by raft::Proposal::slow for a write.
+// MayBlock describes the thread, not the work. Slow work is marked by the channel to which a task
+// is submitted, and by raft::Proposal::slow for a write.
 enum class MayBlock : bool { kNo, kYes };
 
 }  // namespace kiwi

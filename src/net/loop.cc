@@ -143,7 +143,9 @@ void Loop::Impl::ReadQueued() {
     queued.pop_front();
     connection->EndQueueing();
   }
-  waiting.store(queued.size(), std::memory_order_relaxed);
+  size_t count = queued.size();
+  for (const std::deque<Connection*>& list : turns) count += list.size();
+  waiting.store(count, std::memory_order_relaxed);
 }
 
 bool Loop::Impl::DecideToBlock(bool work_left) {

@@ -218,8 +218,7 @@ config::Rows BreakerRows(BreakerSettings& o) {
   return {
       Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
            "Circuit breaker: while too many requests of a priority wait in vain for the log or for "
-           "a worker, "
-           "answer those that would wait there with -TRYAGAIN at once."),
+           "a worker, answer those that would wait there with -TRYAGAIN at once."),
       Int("runtime.breaker.window-ms", &o.circuit.window_ms, kFromField, 100, 3600000, kMutable,
           "Milliseconds over which requests and failures are counted. Requests that a connection "
           "sends together count as one."),
@@ -235,8 +234,8 @@ config::Rows BreakerRows(BreakerSettings& o) {
           "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
       Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
           "Count a high-priority request as failed after it has waited this many milliseconds for "
-          "the log "
-          "or for a worker. It still runs, and its client gets the reply. A request also counts "
+          "the log or for a worker. It still runs, and its client gets the reply. A request also "
+          "counts "
           "as failed if its client closes the connection after waiting 250 ms."),
       Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
           kMutable, "Like timeout-high-ms, for normal priority."),

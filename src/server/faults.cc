@@ -426,8 +426,7 @@ config::Rows FaultRows(FaultOptions& o) {
   return {
       Bool("fault.enabled", &o.enabled, "no", 0,
            "Accept FAULT commands, which let an administrator stop or cut off this node. Nothing "
-           "else "
-           "changes until a fault is injected.",
+           "else changes until a fault is injected.",
            "raft.fault_injection.enabled"),
       Bool("fault.file-layer", &o.file_layer, "no", kTestOnly,
            "Keep unsynced data in memory, and never sync the real files, so that killing the "
