@@ -7,6 +7,7 @@ def pytest_addoption(parser):
     add("--tcl-suite", choices=SUITES, default=REFERENCE_SUITE, help="the version of Valkey whose Tcl suite runs")
     add("--tcl-unit", action="append", default=[], help="run only this unit, such as unit/type/string (repeatable)")
     add("--tcl-mode", choices=MODES, help="the server that the Tcl suite talks to")
+    add("--tcl-option", action="append", default=[], help="an option of that server, as NAME=VALUE (repeatable)")
 
 
 def pytest_terminal_summary(terminalreporter, config):

@@ -156,8 +156,11 @@ def write_certificates(folder):
                     "-out", folder / "valkey.dh"], check=True)
 
 
-def run_unit(suite, mode, unit, expected, folder, seed):
-    """Runs a unit in a copy of the suite below `folder`, and returns its output, which ends at a timeout."""
+def run_unit(suite, mode, unit, expected, folder, seed, settings):
+    """Runs a unit in a copy of the suite below `folder`, and returns its output, which ends at a timeout.
+
+    `settings` are further options of the server, unless the unit starts its own.
+    """
     tree = pathlib.Path(tempfile.mkdtemp(prefix="suite-", dir=folder))
     source, selection = SUITES[suite]
     shutil.copytree(source / "tests", tree / "tests")
@@ -171,8 +174,8 @@ def run_unit(suite, mode, unit, expected, folder, seed):
     if tls:
         write_certificates(tree / "tests" / "tls")
 
-    syncing = {"raft.fsync": "always"} if expected.synced else {}
-    servers = own_servers(mode, tree) if expected.own_servers else external_server(mode, tree, OPTIONS | syncing)
+    settings = OPTIONS | ({"raft.fsync": "always"} if expected.synced else {}) | settings
+    servers = own_servers(mode, tree) if expected.own_servers else external_server(mode, tree, settings)
     with servers as options, open(log, "wb") as output:
         command = ["tclsh", "tests/test_helper.tcl", *options, "--durable", *selection, "--single", unit]
         command += ["--tls"] if tls else []
@@ -192,11 +195,12 @@ def run_unit(suite, mode, unit, expected, folder, seed):
 
 @pytest.mark.timeout(ATTEMPTS_MAX * (UNIT_SECONDS + PROCESS_SECONDS))
 @pytest.mark.smoke
-def test_unit(suite, mode, unit, expected, tmp_path, seed, record_property):
+def test_unit(suite, mode, unit, expected, tmp_path, seed, record_property, pytestconfig):
+    settings = dict(option.split("=", 1) for option in pytestconfig.option.tcl_option)
     outputs = []
 
     def run():
-        outputs.append(run_unit(suite, mode, unit, expected, tmp_path, seed))
+        outputs.append(run_unit(suite, mode, unit, expected, tmp_path, seed, settings))
         return outputs[-1]
 
     problems = judge(run, expected)
