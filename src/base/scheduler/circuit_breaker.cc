@@ -22,9 +22,9 @@ std::string_view FailureKindName(FailureKind kind) {
 }
 
 std::string_view BreakerCauseName(BreakerCause cause) {
-  constexpr std::array<std::string_view, 7> kNames = {
-      "failures",      "stalled",      "level-above", "open-time-over",
-      "probes-passed", "probe-failed", "switched-off"};
+  constexpr std::array<std::string_view, 8> kNames = {
+      "failures",      "stalled", "level-above",  "open-time-over",
+      "probes-passed", "idle",    "probe-failed", "switched-off"};
   return kNames[static_cast<size_t>(cause)];
 }
 
@@ -102,9 +102,8 @@ void CircuitBreaker::EndProbe(Priority priority, uint64_t probe, ProbeResult res
   --level.probes_out;
   if (result == ProbeResult::kFailed) return Open(l, BreakerCause::kProbeFailed, {});
   if (result == ProbeResult::kProvedNothing) return;
-  if (++level.probes_passed < options_.probe_count) return;
-  level.count_from = BucketNumber() + 1;
-  Change(l, BreakerState::kClosed, BreakerCause::kProbesPassed, {});
+  if (++level.probes_passed >= options_.probe_count)
+    Change(l, BreakerState::kClosed, BreakerCause::kProbesPassed, {});
 }
 
 void CircuitBreaker::Tick(int64_t now_ms) {
@@ -112,6 +111,9 @@ void CircuitBreaker::Tick(int64_t now_ms) {
   if (!options_.enabled) return;
   for (size_t l = kHighest; l < kPriorityCount; ++l) {
     Level& level = levels_[l];
+    if (level.state == BreakerState::kHalfOpen && level.probes_out == 0 &&
+        now_ms_ >= level.open_until_ms + options_.window_ms)
+      Change(l, BreakerState::kClosed, BreakerCause::kIdle, {});
     if (level.state != BreakerState::kOpen || now_ms_ < level.open_until_ms) continue;
     level.probe = next_probe_++;
     level.probes_out = level.probes_passed = 0;
@@ -163,6 +165,7 @@ void CircuitBreaker::Change(size_t l, BreakerState to, BreakerCause cause,
   if (transitions_.size() > kHistory) transitions_.pop_front();
   ++transition_count_;
   level.state = to;
+  if (to == BreakerState::kClosed) level.count_from = BucketNumber() + 1;
 }
 
 void CircuitBreaker::HoldOpen(int64_t now_ms) {
@@ -181,7 +184,6 @@ void CircuitBreaker::SetOptions(const BreakerOptions& options, int64_t now_ms) {
       level.count_from = 0;
     }
     if (options.enabled || level.state == BreakerState::kClosed) continue;
-    level.count_from = BucketNumber() + 1;
     Change(l, BreakerState::kClosed, BreakerCause::kSwitchedOff, {});
   }
 }

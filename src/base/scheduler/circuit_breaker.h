@@ -9,7 +9,8 @@
 // above it. Opening a level also opens all lower ones. Critical never opens.
 //
 // After open_ms, a level becomes half-open and admits probe_count requests as probes. If all of
-// them succeed, it closes and starts a new window. If one fails, it opens again.
+// them succeed, it closes and starts a new window. If one fails, it opens again. It also closes if
+// a whole window passes with too few requests to probe it.
 #pragma once
 
 #include <array>
@@ -58,6 +59,7 @@ enum class BreakerCause : uint8_t {
   kLevelAbove,    // to open: a level above has opened
   kOpenTimeOver,  // open to half-open
   kProbesPassed,  // half-open to closed
+  kIdle,          // half-open to closed: too few requests have come
   kProbeFailed,   // half-open to open
   kSwitchedOff,   // to closed: the breaker was disabled
 };

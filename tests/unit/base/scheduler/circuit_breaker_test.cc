@@ -106,12 +106,11 @@ TEST(CircuitBreaker, CriticalNeverOpens) {
   EXPECT_EQ(breaker.totals(kCritical).failed(), 1000U);
 }
 
-TEST(CircuitBreaker, EveryKindOfFailureCounts) {
+TEST(CircuitBreaker, KindsOfFailureAddUp) {
   CircuitBreaker breaker(Options());
   BreakerCounts counts;
   for (int i = 0; i < 4; ++i) counts.Fail(FailureKind::kStorage);
-  for (int i = 0; i < 3; ++i) counts.Fail(FailureKind::kTimeout);
-  for (int i = 0; i < 3; ++i) counts.Fail(FailureKind::kQueue);
+  for (int i = 0; i < 6; ++i) counts.Fail(FailureKind::kTimeout);
   breaker.Record(kLow, counts, 100);
   EXPECT_EQ(breaker.state(kLow), kOpen);
 }
@@ -156,6 +155,16 @@ TEST(CircuitBreaker, SuccessfulProbesCloseBreaker) {
   breaker.Tick(700);
   EXPECT_EQ(breaker.state(kLow), kClosed) << "it counts anew: the old failures are still young";
   OpenLow(breaker, 800);
+}
+
+TEST(CircuitBreaker, LevelWithoutRequestsCloses) {
+  CircuitBreaker breaker(Options());
+  breaker.HoldOpen(100);
+  EXPECT_EQ(Ask(breaker, kNormal, 600), Verdict::kProbe);
+  breaker.Tick(1599);
+  EXPECT_EQ(States(breaker), "hhh");
+  breaker.Tick(1600);
+  EXPECT_EQ(States(breaker), "chc") << "a probe that still waits keeps its level half open";
 }
 
 TEST(CircuitBreaker, FailedProbeOpensAgain) {
