@@ -100,6 +100,7 @@ void Connection::OnEvent(void* owner, int status, int events) {
 // it is read again before the next poll. Only a second report of its input ends the polling.
 void Connection::OnReadable() {
   if (!reading()) return UpdateWatch(/*stop_reading=*/true);
+  readable_ns_ = loop_->woke_ns.load(std::memory_order_relaxed);
   if (!AwaitTurn() && !AwaitRoom()) ReadInput();
 }
 
@@ -126,9 +127,10 @@ void Connection::TakeTurn() {
   ReadInput();
 }
 
+// Does not wait for a turn, because other connections would have taken the room by then.
 void Connection::EndQueueing() {
   queued_ = false;
-  if (!open() || !reading() || AwaitTurn()) return;
+  if (!open() || !reading()) return;
   UpdateWatch(/*stop_reading=*/false);
   ReadInput();
 }

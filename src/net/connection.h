@@ -101,6 +101,8 @@ class Connection final : private LoopTask {
   void HoldInput(size_t bytes);
   // Returns true while input waits in the socket, for the limit of HoldInput or for a turn.
   bool queued() const { return queued_ || awaits_turn_; }
+  // Returns the monotonic time at which the loop noticed the latest input, or the end of input.
+  int64_t readable_ns() const { return readable_ns_; }
   // Sets the priority in whose turns the connection is read (Loop::SliceFrom). Initially Normal.
   void SetPriority(scheduler::Priority priority) { priority_ = priority; }
   // Stops reading and sending for `ms` milliseconds; 0 does nothing. Afterwards, OnDrained is
@@ -202,6 +204,7 @@ class Connection final : private LoopTask {
   size_t held_input_ = 0;
   OutputQueue output_;
   Status close_reason_;
+  int64_t readable_ns_ = 0;
   int64_t linger_until_ns_ = 0;
   int64_t suspended_until_ns_ = 0;
   uv_timer_s* suspend_timer_ = nullptr;  // Owned by libuv until its close callback.

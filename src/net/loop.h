@@ -1,8 +1,8 @@
 // A net loop: one thread with one libuv loop and its connections.
 //
 // An iteration first reads once from each readable socket. It then runs the tasks that other
-// threads have posted, calls the end-of-iteration hook (in which the server drains the priority
-// channel), and finally writes each connection's output with one system call. So all replies of an
+// threads have posted, calls the end-of-iteration hook (in which the server gives one priority
+// its turn), and finally writes each connection's output with one system call. So all replies of an
 // iteration are sent together.
 //
 // A connection of a sliced priority is not read when it becomes readable. It waits in a list until

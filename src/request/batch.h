@@ -483,7 +483,7 @@ struct PassOutcome {
   }
 };
 
-// The priority channel and the Raft node call a batch through its virtual functions. ClientBatch
+// The priority channels and the Raft node call a batch through its virtual functions. ClientBatch
 // implements them (batch_runner.h), so that this header does not depend on the batch runner.
 class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWaiter {
  public:
@@ -622,7 +622,12 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
     constexpr int64_t kReplyNs = 8000;  // The system call that sends the replies.
     return kReplyNs + requests.cost_ns();
   }
-  scheduler::Priority priority() const final { return requests.priority(); }
+  // A woken batch inherits the priority of the writer whose reply waits for it.
+  scheduler::Priority priority() const final {
+    return pass.held_reply == nullptr
+               ? requests.priority()
+               : std::min(requests.priority(), pass.held_reply->requests.priority());
+  }
   bool slow() const final { return pass.log.slow; }
   raft::Stripes stripes() const final { return pass.log.stripes.bits(); }
   uint64_t growth() const final { return pass.memory.growth(); }

@@ -165,7 +165,8 @@ void ClientBatch::Failed(raft::ProposalError error) {
 void BatchRunner::RunPass(Batch& batch) {
   if (batch.pass.skipped) [[unlikely]]
     return ProposeAgain(batch);
-  if (batch.session().abandoned() && batch.requests.only_reads()) [[unlikely]] {
+  // Drop the reads of a client that has left. A call that has begun ends by its own rule.
+  if (batch.session().abandoned() && !batch.detached && batch.requests.only_reads()) [[unlikely]] {
     batch.session().CloseAfterReply();
     return Complete(batch);
   }

@@ -20,7 +20,7 @@ class BatchRunner {
   // `path` must outlive every call.
   explicit BatchRunner(RequestPath* path) : path_(*path) {}
 
-  // Runs the next pass of a batch that was taken from the priority channel.
+  // Runs the next pass of a batch that was taken from a priority channel.
   void RunPass(Batch& batch);
   // Writes the next portion of the last pass's deferred replies.
   void RunDeferredReply(Batch& batch);
@@ -72,7 +72,7 @@ class BatchRunner {
   RequestPath& path_;
 };
 
-// The Batch of a session. It forwards the callbacks of the priority channel and the Raft node to
+// The Batch of a session. It forwards the callbacks of the priority channels and the Raft node to
 // the batch runner and the dispatcher.
 class ClientBatch final : public Batch {
  public:

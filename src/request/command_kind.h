@@ -90,7 +90,7 @@ inline keyspace::StripeSet StripesOrAll(const commands::Command& command, comman
   return stripes.empty() ? keyspace::StripeSet::All() : stripes;
 }
 
-// Returns true for commands on the keyspace. The circuit breaker refuses only these.
+// Returns true for commands on the keyspace. The workers' circuit refuses only these.
 inline bool IsOnKeyspace(const commands::Command& command) {
   return command.Is(commands::kWrite | commands::kReadOnly) ||
          command.Is(commands::Special::kExec) || command.Is(commands::Special::kWatch);

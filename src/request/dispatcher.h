@@ -1,6 +1,6 @@
 // The dispatcher passes batches through the priority channels to the threads that run them. It
-// consults the circuit breaker, pauses batches during CLIENT PAUSE, and tells paused sessions when
-// to submit again. LoopState is its counterpart on each net loop.
+// consults the circuit breaker, and pauses batches during CLIENT PAUSE.
+// LoopState is its counterpart on each net loop.
 #pragma once
 
 #include <array>

@@ -105,10 +105,12 @@ void Session::OnEndOfInput(net::Connection&) {
 }
 
 // A close and a half-close look the same, so go by time. Input that ends right after the requests
-// is a half-close, and gets its replies. If it ends later, the client has given up.
+// is a half-close, and gets its replies. If it ends later, the client has given up. The time in
+// which the connection was paused or waited for its turn must not count.
 void Session::OnClientLeft(int64_t now_ns, bool half_closed) {
-  const bool gave_up =
-      now_ns / 1'000'000 - last_active_ms_ > BreakerWatch::kPatienceNsMin / 1'000'000;
+  const int64_t left_ns = half_closed ? connection_->readable_ns() : now_ns;
+  const int64_t asked_ns = std::max(last_active_ms_ * kNsPerMs, batch_.submission.since_ns);
+  const bool gave_up = left_ns - asked_ns > BreakerWatch::kPatienceNsMin;
   if (gave_up && !record_->killed()) home_->watch().OnClientLeft(batch_.watched, now_ns);
   if (!half_closed || (gave_up && connection_->input().size() == 0)) state_.NoteAbandoned();
 }

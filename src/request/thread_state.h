@@ -12,11 +12,11 @@
 namespace kiwi::request {
 
 // Marks the calling thread as the thread of `loop`. `since_ticks` is the time at which the loop
-// began draining the priority channel.
+// began its current turn.
 void SetCurrentLoop(net::Loop* loop, uint64_t since_ticks);
 // Returns the net loop that the calling thread runs, or null if it does not run one.
 net::Loop* CurrentLoop();
-// Returns true if the current loop has been draining the channel for so long that it should leave
+// Returns true if the current loop has been in its turn for so long that it should leave
 // longer reads to workers.
 bool LoopIsLate();
 

@@ -100,7 +100,7 @@ size_t ProposalQueue::TakeOthers(size_t max_bytes, const LogWindow::Room& room,
     const size_t next = proposal->record_bytes();
     const bool fits = bytes == 0 || bytes + next <= max_bytes;
     const int64_t cost_ns = fits ? proposal->cost_ns() : 0;
-    picker_.Charge(turn, cost_ns, waiting);
+    picker_.Charge(turn, cost_ns, Waiting());  // A blocked priority earns its floor too.
     if (!fits) break;
     bytes += next;
     if ((room.limited & SetOf(turn.priority)) != 0) taken->limited_ns += cost_ns;

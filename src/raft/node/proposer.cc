@@ -158,8 +158,13 @@ Proposer::Draft Proposer::TakeDraft(const Core& core, ProposalQueue::Bulk bulk) 
   if (!tracker_.leads()) throttled_ = 0;
   if (taken.high_client) window_.OnHighWrite(now_ns);
   if ((taken.blocked & room.held) != 0 &&
-      std::exchange(wake_at_ns_, room.held_until_ns) != room.held_until_ns)
-    parts_.runtime->In(runtime::Duration(room.held_until_ns - now_ns), [this] { Unthrottle(); });
+      std::exchange(wake_at_ns_, room.held_until_ns) != room.held_until_ns) {
+    parts_.runtime->In(runtime::Duration(room.held_until_ns - now_ns), [this] {
+      MutexLock lock(mu_);
+      wake_at_ns_ = 0;  // A draft that is still held needs another timer.
+      Unthrottle();
+    });
+  }
   draft.limited_ns = taken.limited_ns;
 
   size_t kept = 0;

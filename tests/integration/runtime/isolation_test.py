@@ -58,3 +58,18 @@ def test_without_inline_execution_workers_run_every_command(start_node):
         ok(operator.command("CONFIG", "SET", "runtime.inline-execution", "yes"))
         assert node.command("GET", "k") == b"1"
     assert client.read() == "PONG"
+
+
+def test_a_push_does_not_wait_for_the_priority_of_the_client_that_it_wakes(start_node):
+    node = start_node()
+    victim, consumer = node.client(), connect(node, "low")
+    consumer.send(encode("BLPOP", "queue", 0))
+    wait_until("it blocks", lambda: info(victim, "clients")["blocked_clients"] == "1")
+    clients = [connect(node, "low") for _ in range(100)]
+    script = victim.command("SCRIPT", "LOAD", SLOW)
+    for client in clients:
+        client.send(encode("EVALSHA", script, 2, "job", "order"))
+    wait_until("the job has begun", lambda: int(victim.command("GET", "job") or 0) > 2, pause=0)
+    assert victim.command("LPUSH", "queue", "x") == 1
+    assert int(victim.command("GET", "job")) < 70
+    assert consumer.read() == [b"queue", b"x"]

@@ -7,8 +7,8 @@
 namespace kiwi::scheduler {
 namespace {
 
-using enum Priority;
-constexpr PrioritySet kClients = SetOf(kHigh) | SetOf(kNormal) | SetOf(kLow);
+constexpr PrioritySet kClients =
+    SetOf(Priority::kHigh) | SetOf(Priority::kNormal) | SetOf(Priority::kLow);
 
 // Serves `waiting` for ten seconds, and returns the share of each priority.
 std::array<double, kPriorityCount> Shares(const SchedulingPolicy& policy, PrioritySet waiting,
@@ -19,7 +19,7 @@ std::array<double, kPriorityCount> Shares(const SchedulingPolicy& policy, Priori
   std::array<double, kPriorityCount> shares = {};
   for (int64_t now = 0; now < kTotalNs;) {
     const Picker::Turn turn = picker.Pick(waiting);
-    const int64_t ns = turn.priority == kLow ? low_turn_ns : kSliceNs;
+    const int64_t ns = turn.priority == Priority::kLow ? low_turn_ns : kSliceNs;
     picker.Charge(turn, ns, waiting);
     shares[static_cast<size_t>(turn.priority)] += static_cast<double>(ns) / kTotalNs;
     now += ns;
@@ -36,27 +36,31 @@ TEST(Picker, EveryPriorityGetsItsFloorWhateverTheLengthOfItsTurns) {
 }
 
 TEST(Picker, WithoutAFloorTheOrderIsStrict) {
-  EXPECT_EQ(Shares({.floor_percent = 0}, SetOf(kNormal) | SetOf(kLow))[3], 0);
+  EXPECT_EQ(Shares({.floor_percent = 0}, SetOf(Priority::kNormal) | SetOf(Priority::kLow))[3], 0);
 }
 
 TEST(Picker, CriticalIsNeverPassed) {
-  EXPECT_NEAR(Shares({.weighted = true}, DownTo(kLow))[0], 1, 1e-6);
+  EXPECT_NEAR(Shares({.weighted = true}, DownTo(Priority::kLow))[0], 1, 1e-6);
 }
 
 TEST(Picker, WeightsShareTheTimeAmongThoseThatWait) {
   const auto all = Shares({.weighted = true}, kClients);
   EXPECT_NEAR(all[2], 2.0 / 6, 0.01);
   EXPECT_NEAR(all[3], 1.0 / 6, 0.01);
-  EXPECT_NEAR(Shares({.weighted = true}, SetOf(kHigh) | SetOf(kLow))[3], 0.25, 0.01);
+  EXPECT_NEAR(Shares({.weighted = true}, SetOf(Priority::kHigh) | SetOf(Priority::kLow))[3], 0.25,
+              0.01);
 }
 
 TEST(Picker, APriorityIsPassedOverForTheGracePeriodAndSavesNothingWhileIdle) {
   Picker picker;
-  picker.Charge(picker.Pick(SetOf(kHigh)), 100 * Picker::kGraceNs, SetOf(kHigh));
+  picker.Charge(picker.Pick(SetOf(Priority::kHigh)), 100 * Picker::kGraceNs,
+                SetOf(Priority::kHigh));
   int64_t waited_ns = 0;
-  for (Picker::Turn turn; (turn = picker.Pick(SetOf(kHigh) | SetOf(kLow))).priority != kLow;
+  for (Picker::Turn turn;
+       (turn = picker.Pick(SetOf(Priority::kHigh) | SetOf(Priority::kLow))).priority !=
+       Priority::kLow;
        waited_ns += kSliceNs)
-    picker.Charge(turn, kSliceNs, SetOf(kHigh) | SetOf(kLow));
+    picker.Charge(turn, kSliceNs, SetOf(Priority::kHigh) | SetOf(Priority::kLow));
   EXPECT_EQ(waited_ns, Picker::kGraceNs + kSliceNs);
 }
 

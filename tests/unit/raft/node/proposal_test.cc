@@ -64,6 +64,20 @@ TEST_F(ProposalQueueTest, StrictTakesHigherLevelsFirst) {
   EXPECT_TRUE(queue_.empty());
 }
 
+TEST_F(ProposalQueueTest, LowKeepsItsFloorWhileHighPassesAFullWindow) {
+  constexpr auto kTake = ProposalQueue::Bulk::kTake;
+  constexpr auto kLimited = SetOf(Priority::kNormal) | SetOf(Priority::kLow);
+  Push("l", Priority::kLow);
+  std::string taken;
+  for (int i = 0; i < 200; ++i) {
+    Push("h", Priority::kHigh);
+    Push("n", Priority::kNormal);
+    taken += Take(100, kTake, {.limited = kLimited});
+    taken += Take(100, kTake, {.limited = kLimited, .cost_ns = 1});
+  }
+  EXPECT_NE(taken.find('l'), std::string::npos);
+}
+
 TEST_F(ProposalQueueTest, LimitedPrioritiesShareTheRoom) {
   constexpr auto kTake = ProposalQueue::Bulk::kTake;
   constexpr auto kLow = SetOf(Priority::kLow);
