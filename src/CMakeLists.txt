@@ -112,7 +112,7 @@ kiwi_library(datadir OFF_PATH LIBRARIES kiwi_commands kiwi_raft)
 kiwi_library(clients LIBRARIES kiwi_datadir)
 kiwi_library(request LIBRARIES kiwi_clients)
 kiwi_library(cluster OFF_PATH LIBRARIES kiwi_request)
-kiwi_library(backup OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::expat)
+kiwi_library(backup OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::expat deps::lz4 deps::zstd)
 kiwi_library(monitoring OFF_PATH LIBRARIES kiwi_cluster deps::curl deps::microhttpd)
 kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html monitoring/page/icon.svg
                  monitoring/page/page.css monitoring/page/page.js monitoring/page/samples.js monitoring/page/top.js

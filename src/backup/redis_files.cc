@@ -10,6 +10,7 @@
 #include <string_view>
 #include <utility>
 
+#include "backup/compressed_rdb.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "storage/fs/filesystem.h"
@@ -93,15 +94,39 @@ class PeekableFile {
   std::string ahead_;
 };
 
-Status ReadRdbPart(PeekableFile* file, const SourceFileVisitor& visitor) {
-  rdb::FileReader reader([file](char* out, size_t size) { return file->Read(out, size); });
+// Returns the bytes that were read beyond the end of the RDB data.
+Result<std::string> ReadEntries(rdb::FileReader::Read read, const SourceFileVisitor& visitor) {
+  rdb::FileReader reader(std::move(read));
   while (true) {
     rdb::FileEntry entry;
     KIWI_ASSIGN_OR_RETURN(const bool more, reader.Next(&entry));
-    if (!more) break;
+    if (!more) return std::string(reader.rest());
     KIWI_RETURN_IF_ERROR(visitor.on_entry(std::move(entry)));
   }
-  file->Unread(reader.rest());
+}
+
+Result<std::string> ReadCompressedEntries(rdb::FileReader::Read read,
+                                          const SourceFileVisitor& visitor) {
+  CompressedRdb content(std::move(read));
+  KIWI_ASSIGN_OR_RETURN(
+      const std::string surplus,
+      ReadEntries([&content](char* out, size_t size) { return content.Read(out, size); }, visitor));
+  // Read to the end of the frame, because its checksum replaces that of the RDB data.
+  char byte = 0;
+  KIWI_ASSIGN_OR_RETURN(const size_t more, content.Read(&byte, 1));
+  if (!surplus.empty() || more != 0)
+    return Status(StatusCode::kCorruption,
+                  "the compressed data continue after the end of the RDB file");
+  return std::string(content.rest());
+}
+
+Status ReadRdbPart(PeekableFile* file, const SourceFileVisitor& visitor) {
+  const auto read = [file](char* out, size_t size) { return file->Read(out, size); };
+  KIWI_ASSIGN_OR_RETURN(const std::string magic, file->Peek(CompressedRdb::kMagic.size()));
+  KIWI_ASSIGN_OR_RETURN(const std::string unread, magic == CompressedRdb::kMagic
+                                                      ? ReadCompressedEntries(read, visitor)
+                                                      : ReadEntries(read, visitor));
+  file->Unread(unread);
   // Skip the end-of-transfer mark that `redis-cli --rdb -` leaves after the RDB data.
   constexpr size_t kEndMarkBytes = 40;
   KIWI_ASSIGN_OR_RETURN(const std::string rest, file->Take(kEndMarkBytes + 1));

@@ -227,7 +227,7 @@ constexpr OptionSpec kUnimplemented[] = {
     Int("compat.rdb-key-save-delay", {}, "0", -kIntMax - 1, kIntMax, kMutable, kFixedRdb),
     Bool("compat.rdb-save-incremental-fsync", {}, "yes", kMutable, kFixedRdb),
     Enum("compat.rdb-version-check", {}, "strict", "strict|relaxed", kMutable, kFixedRdb),
-    Bool("compat.rdbcompression", {}, "yes", kMutable, kFixedRdb),
+    Enum("compat.rdbcompression", {}, "yes", "yes|no|lzf|lz4|zstd", kMutable, kFixedRdb),
     Text("compat.rdma-bind", {}, "", kMutable, "See rdma-port."),
     Int("compat.rdma-completion-vector", {}, "-1", -1, kUnbounded, 0, "See rdma-port."),
     Int("compat.rdma-rx-size", {}, "1048576", 0, kUnbounded, 0, "See rdma-port."),

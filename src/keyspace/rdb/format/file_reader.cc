@@ -154,6 +154,11 @@ bool FileReader::SkipSlotImport() {
 }
 
 bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
+  // Check the code first: if it is a newer opcode, no key follows.
+  if (FindLayout(code) == nullptr) {
+    return in_.Fail("unknown type or opcode " + std::to_string(static_cast<int>(code)) +
+                    " in a file of format " + header_);
+  }
   entry->db = db_;
   if (!in_.ReadString(&entry->key)) return false;
   Account();
@@ -168,10 +173,6 @@ bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
 
 bool FileReader::SkipValue(TypeCode code, FileEntry* entry) {
   const Layout* const layout = FindLayout(code);
-  if (layout == nullptr) {
-    return in_.Fail("unknown type " + std::to_string(static_cast<int>(code)) +
-                    " of a value, in a file of format " + header_);
-  }
   if (layout->kind == ValueKind::kArray) entry->unsupported = "an array, which Kiwi does not have";
   Skipper skipper(entry);
   return ParseValue(*layout, in_, skipper);

@@ -135,7 +135,7 @@ TEST(FileReader, NoticesFilesCutAnywhere) {
 TEST(FileReader, ErrorsIncludeReasonAndOffset) {
   EXPECT_EQ(ReadAll("*1\r\n$4\r\nPING").error, "at byte 9: this is not an RDB file");
   EXPECT_EQ(ReadAll(FileOf("\x63\x01k"s)).error,
-            "at byte 12: unknown type 99 of a value, in a file of format REDIS0011");
+            "at byte 10: unknown type or opcode 99 in a file of format REDIS0011");
   EXPECT_EQ(ReadAll(FileOf("\xf6"s)).error,
             "at byte 10: unknown opcode 246 in a file of format REDIS0011");
   std::string file = FileOf(kString);
