@@ -8,6 +8,8 @@
 
 #include "base/clock.h"
 #include "base/memory_account.h"
+#include "base/text.h"
+#include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/feature_level.h"
@@ -42,13 +44,6 @@ identity::Condition ClientGate::condition() const {
   return *std::ranges::max_element(conditions_, {}, &identity::Condition::state);
 }
 
-void ClientGate::SetLoading(std::string progress) {
-  MutexLock lock(mu_);
-  loading_ = !progress.empty();
-  // Keep the last text for a thread that has just seen the gate closed.
-  if (loading_) progress_ = std::move(progress);
-}
-
 std::string_view ClientGate::StateName() const {
   const identity::State now = state();
   return now == identity::State::kServing && loading() ? "loading" : identity::NameOf(now);
@@ -57,8 +52,7 @@ std::string_view ClientGate::StateName() const {
 std::string ClientGate::Error() const {
   const identity::Condition now = condition();
   if (now.state != identity::State::kServing) return "LOADING " + now.ToString();
-  MutexLock lock(mu_);
-  return "LOADING Kiwi is loading the dataset in memory: " + progress_;
+  return std::string(commands::kLoadingError);
 }
 
 void ClientGate::SetReadFault(std::string reason) {
@@ -558,7 +552,7 @@ std::optional<Step> Admission::AdmitSession(Batch& batch, Request& request) {
     return batch.Reject(lua::ScriptWatch::BusyError());
   if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
     return batch.Reject(
-        "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
+        "ERR " + AsciiUpper((command.parent != nullptr ? *command.parent : command).full_name) +
         " command not allowed. If the enable-debug-command option is set to \"local\", you can "
         "run it from a local connection, otherwise you need to set this option in the "
         "configuration file, and then restart the server.");

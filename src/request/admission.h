@@ -45,9 +45,9 @@ class ClientGate {
   identity::Condition condition() const KIWI_EXCLUDES(mu_);
   identity::State state() const { return state_.load(std::memory_order_acquire); }
   // Closes the gate from the start until the node has replayed as much of its log as it knows to be
-  // committed, and while it installs a snapshot. `progress` is for clients to read; an empty string
-  // ends the loading. Everything that reports a node as loading asks the gate.
-  void SetLoading(std::string progress) KIWI_EXCLUDES(mu_);
+  // committed, and while it installs a snapshot. Everything that reports a node as loading asks the
+  // gate.
+  void SetLoading(bool loading) { loading_ = loading; }
   bool loading() const { return loading_.load(std::memory_order_acquire); }
   bool open() const { return state() == identity::State::kServing && !loading(); }
   bool fenced() const { return state() == identity::State::kFenced; }
@@ -92,7 +92,6 @@ class ClientGate {
   std::atomic<int64_t> fenced_ms_{0};
   mutable Mutex mu_;
   std::array<identity::Condition, kSources> conditions_ KIWI_GUARDED_BY(mu_);
-  std::string progress_ KIWI_GUARDED_BY(mu_);
   std::string read_fault_ KIWI_GUARDED_BY(mu_);
 };
 

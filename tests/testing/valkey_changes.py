@@ -9,6 +9,7 @@ REWORDED_ERRORS = [
     (r"^ERR member .* does not exist", "ERR could not decode requested zset member"),
     (r"Command '[\w|]+' not allowed inside", "Command not allowed inside"),
     (r"This Valkey command is not allowed", "This Redis command is not allowed"),
+    (r"^NOSCRIPT .* Please use EVAL\.", "NOSCRIPT No matching script."),  # This is the text of Redis, and not of 9.1.
 ]
 # The flags that COMMAND INFO shows in addition.
 ADDED_FLAGS = {

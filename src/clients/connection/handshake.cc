@@ -18,9 +18,7 @@ constexpr std::string_view kWrongPassword =
 
 // Clients give up after WRONGPASS, but try again after LOADING.
 std::string_view LoginError(const Handshake& connection) {
-  return connection.IsLoading()
-             ? "LOADING Kiwi is loading the dataset in memory, and cannot confirm this password yet"
-             : kWrongPassword;
+  return connection.IsLoading() ? kLoadingError : kWrongPassword;
 }
 
 struct HelloOptions {

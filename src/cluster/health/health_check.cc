@@ -485,8 +485,7 @@ void HealthCheck::Publish(const health::Conditions& conditions, raft::LogIndex a
   const health::Condition* const loading = conditions.Find(kLoading);
   const health::Condition* const read_fault = conditions.Find(kFailsReads);
   // The condition appears only after a second, but the node is loading during that pause too.
-  const char* const starting = ends_pause_ ? "" : "this node is starting";
-  local_.gate->SetLoading(loading != nullptr ? loading->message : starting);
+  local_.gate->SetLoading(loading != nullptr || !ends_pause_);
   local_.gate->SetReadFault(read_fault != nullptr
                                 ? fmt::format("{}: {}", read_fault->kind->name, read_fault->message)
                                 : "");

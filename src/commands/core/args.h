@@ -17,6 +17,8 @@
 namespace kiwi::commands {
 
 inline constexpr std::string_view kSyntaxError = "ERR syntax error";
+// Start scripts and liveness probes compare this whole text.
+inline constexpr std::string_view kLoadingError = "LOADING Redis is loading the dataset in memory";
 inline constexpr std::string_view kWrongType =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 inline constexpr std::string_view kNotInteger = "ERR value is not an integer or out of range";

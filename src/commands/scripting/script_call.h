@@ -25,7 +25,7 @@
 
 namespace kiwi::commands {
 
-inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.";
+inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script. Please use EVAL.";
 
 // The maximum work that a script may do on a net loop: about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;

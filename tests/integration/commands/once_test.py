@@ -102,7 +102,8 @@ def test_a_missing_script_leaves_no_receipt(node, client):
     assert [error_of(reply)[:12] for reply in client.pipeline(calls)] == ["NOSCRIPT No ", "ERR Function"]
     load_scripts(node)
     assert client.pipeline(calls) == [1, 2]
-    forged = once("r3", "EVAL", "redis.call('INCR', 'n'); return {err='NOSCRIPT No matching script.'}", 0)
+    forged = once("r3", "EVAL",
+                  "redis.call('INCR', 'n'); return {err='NOSCRIPT No matching script. Please use EVAL.'}", 0)
     assert client.pipeline([forged, forged, ("GET", "n")])[2] == b"3"
 
 

@@ -8,6 +8,7 @@ from testing.cluster import STEADY, wait_equal
 from testing.contexts import in_multi, in_script
 from testing.resp import RespError, encode, error_of, ok
 from testing.server import FAULTS
+from testing.upgrades import HOLD, LEVEL, RELEASED_LEVEL
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -322,3 +323,12 @@ def test_coroutines_and_imitated_views_write_alike_on_all_nodes(cluster):
     for number, server in enumerate(cluster.servers):
         assert server.command("EVAL", script + f" -- {number}", 1, "list") == 20 * (number + 1)
     wait_equal(cluster.servers)
+
+
+@pytest.mark.parametrize("level", [RELEASED_LEVEL, LEVEL])
+def test_noscript_has_the_text_of_redis_unless_an_older_node_may_apply_it(start_node, level):
+    whole, call = "NOSCRIPT No matching script. Please use EVAL.", ("EVALSHA", "0" * 40, 0)
+    client = start_node({HOLD: level}).client()
+    assert error_of(client.command(*call)) == whole
+    logged = client.pipeline([("MULTI",), ("SET", "a", 1), call, ("EXEC",)])[-1][-1]
+    assert error_of(logged) == (whole if level == LEVEL else "NOSCRIPT No matching script.")

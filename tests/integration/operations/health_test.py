@@ -703,7 +703,7 @@ def fill_log(client, node, seconds=3):
 def check_loading(client):
     ping, get, fields = *client.pipeline([("PING",), ("GET", "n")]), info(client)
     for reply in (ping, get):
-        assert error_of(reply).startswith("LOADING Kiwi is loading the dataset in memory")
+        assert error_of(reply) == "LOADING Redis is loading the dataset in memory"
     assert (fields["loading"], fields["health"]) == ("1", UNAVAILABLE)
     assert 0 <= float(fields["loading_loaded_perc"]) < 100 and int(fields["loading_eta_seconds"]) >= 0
     assert int(fields["loading_loaded_bytes"]) < int(fields["loading_total_bytes"])
