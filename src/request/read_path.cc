@@ -62,7 +62,7 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
     // AUTH, RESET and similar commands must wait for the next pass, because the pending requests
     // still depend on the connection's user, protocol and subscriptions. All commands that change
     // this state have the flag kNoScript.
-    if (command.Is(commands::kNoScript)) return Step::kEndPass;
+    if (command.Is(commands::kNoScript) && !command.spec->keeps_pass) return Step::kEndPass;
     if (command.Is(commands::kReadOnly)) return Attach(batch, request);
   }
   if (!command.Is(commands::kReadOnly)) {

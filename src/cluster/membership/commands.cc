@@ -452,7 +452,7 @@ constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
 constexpr CommandSpec kReplicationCommands[] = {
     Spec("role", Role, 1, kNoScript | kLoading | kStale | kFast, kNoKeys,
          {"", "2.8.12", "O(1)", "Returns whether this node is a master or a replica."},
-         {.categories = kCatAdmin | kCatDangerous}),
+         {.categories = kCatAdmin | kCatDangerous, .keeps_pass = true}),
     Spec("failover", Failover, -1, kAdmin | kNoScript | kStale | kNoMulti, kNoKeys,
          {"[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "6.2.0", "O(1)",
           "Transfers leadership to another node. Replies once the transfer is complete."}),

@@ -381,6 +381,9 @@ struct CommandTraits {
   Special special = Special::kNone;
   bool ends_batch = false;  // The connection's later requests run in a separate batch.
   bool detached = false;    // The handler runs without locks where it can (detached.h).
+  // Set for a fast kNoScript command that neither affects nor depends on the connection's earlier
+  // requests. It does not wait for their commit, so the writes around it share one log entry.
+  bool keeps_pass = false;
   // True if operators need the command during quorum loss (see request/admission.cc).
   bool for_recovery = false;
   Determinism determinism = Determinism::kIfOnKeys;

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from testing.resp import Push, RespError, encode
+from testing.resp import Push, RespError, encode, info
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -176,3 +176,41 @@ def test_caches_stay_right_on_all_nodes(cluster):
 
     assert len(caches) == 3
     wait_until("the last messages arrive, and every cache is right", right)
+
+
+def entries_of(client, commands):
+    """Returns the replies to a pipeline that the server reads at once, and the number of log entries that it took."""
+    before = int(info(client, "raft")["raft_last_index"])
+    replies = client.pipeline(commands)
+    return replies, int(info(client, "raft")["raft_last_index"]) - before
+
+
+def test_cached_reads_do_not_split_a_commit(node):
+    """rueidis sends each cached read in this way."""
+    client, commands, expected = tracking(node, "OPTIN"), [], []
+    for i in range(30):
+        commands += [("SET", f"k{i}", i), ("SET", f"plain{i}", i), ("CLIENT", "CACHING", "YES"), ("MULTI",),
+                     ("GET", f"k{i}"), ("EXEC",), ("GET", f"plain{i}")]
+        expected += ["OK", "OK", "OK", "OK", "QUEUED", [b"%d" % i], b"%d" % i]
+    replies, entries = entries_of(client, commands)
+    assert replies == expected and entries <= 5
+    node.command("MSET", "plain7", "new", "k7", "new")
+    assert invalidated(client) == [b"k7"]
+
+
+def test_only_commands_that_change_the_connection_split_a_commit(node):
+    def splits(command):
+        with node.client() as client:
+            return entries_of(client, [("INCR", "n"), command.split()] * 20)[1] >= 20
+    harmless = ["CLIENT ID", "CLIENT GETNAME", "CLIENT GETREDIR", "CLIENT TRACKINGINFO", "CLIENT SETINFO lib-name x",
+                "CLIENT CAPA redirect", "CLIENT NO-EVICT on", "CLIENT CONSISTENCY linearizable", "CLIENT REPLY on",
+                "ROLE", "PING", "SELECT 0"]
+    changing = ["AUTH default x", "HELLO 2", "RESET", "UNSUBSCRIBE", "CLIENT NO-TOUCH on", "CLIENT SETNAME x"]
+    assert list(filter(splits, harmless + changing)) == changing
+
+
+def test_skipped_replies_of_one_commit_are_the_right_ones(client):
+    skipped = encode("CLIENT", "REPLY", "SKIP") + encode("INCR", "n")
+    client.send((encode("INCR", "n") + skipped) * 3 + encode("CLIENT", "REPLY", "OFF") + encode("INCR", "n") +
+                encode("CLIENT", "REPLY", "ON") + encode("INCR", "n"))
+    assert [client.read() for _ in range(5)] == [1, 3, 5, "OK", 8]
