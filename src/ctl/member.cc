@@ -25,7 +25,7 @@ Command IdentityQuestion(IdentityKind kind) {
 
 ServerIdentity IdentityIn(const client::Value& reply, IdentityKind kind) {
   if (kind == IdentityKind::kKiwiNode) return KiwiIdentity(reply);
-  if (kind == IdentityKind::kProcess) return {kind, InfoField(reply.text, "run_id")};
+  if (kind == IdentityKind::kProcess) return {kind, ProcessIdIn(reply.text)};
   if (kind == IdentityKind::kStream) return {kind, InfoField(reply.text, "master_replid")};
   return {kind, reply.text};
 }
@@ -39,7 +39,7 @@ std::string ServerIdentity::ToString() const {
     case Kind::kSentinel:
       return "Sentinel " + id;
     case Kind::kProcess:
-      return "the process with run_id " + id;
+      return "the process with the run id " + id;
     case Kind::kStream:
       return "a server with master_replid " + id;
     default:

@@ -20,7 +20,7 @@ struct ServerIdentity {
     kKiwiNode,     // Cluster, shard and node id in RAFT.STATUS.
     kClusterNode,  // CLUSTER MYID.
     kSentinel,     // SENTINEL MYID.
-    kProcess,      // run_id in INFO, which changes at a restart.
+    kProcess,      // ProcessIdIn(INFO), which changes at a restart.
     kStream,       // master_replid in INFO, which a master shares with its replicas.
   };
   Kind kind = Kind::kAny;

@@ -62,6 +62,11 @@ std::string InfoField(std::string_view info, std::string_view name) {
   return std::string(rest.substr(0, rest.find('\r')));
 }
 
+std::string ProcessIdIn(std::string_view info) {
+  const std::string own = InfoField(info, "kiwi_run_id");
+  return own.empty() ? InfoField(info, "run_id") : own;
+}
+
 uint64_t InfoNumber(std::string_view info, std::string_view name) {
   uint64_t number = 0;
   return ParseUint64(InfoField(info, name), &number) ? number : 0;

@@ -51,6 +51,9 @@ Result<Replies> AskInDatabase(client::Client* client, uint64_t* selected_db, uin
 std::string InfoField(std::string_view info, std::string_view name);
 // Returns the value of a numeric field of INFO, or 0.
 uint64_t InfoNumber(std::string_view info, std::string_view name);
+// Returns the id of the process that sent this reply to INFO, which changes at a restart. That is
+// run_id, except on Kiwi, whose nodes may share their run_id. Empty if the server has no such id.
+std::string ProcessIdIn(std::string_view info);
 // Returns the number of keys in each database that INFO lists.
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 

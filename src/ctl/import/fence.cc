@@ -270,7 +270,7 @@ bool IsSentinelConnection(const std::string& name) {
 // Keeps one server process paused. Thread-safe.
 class SourceFence::Guard {
  public:
-  // `address` identifies a process by its run_id, and `info` is that process's reply to INFO.
+  // `address` identifies a process, and `info` is that process's reply to INFO.
   Guard(const SourceFence* fence, const SourceAddress& address, const std::string& info,
         bool streamed)
       : fence_(fence),
@@ -296,7 +296,9 @@ class SourceFence::Guard {
   }
 
   const SourceAddress& address() const { return address_; }
-  const std::string& run_id() const { return address_.identity.id; }
+  const std::string& process_id() const { return address_.identity.id; }
+  // Returns the id by which Sentinels know the server. The nodes of a Kiwi cluster may share it.
+  std::string run_id() const { return InfoField(info(), "run_id"); }
   bool streamed() const { return streamed_; }
   bool was_replica() const { return was_replica_; }
 
@@ -418,13 +420,13 @@ SourceFence::~SourceFence() = default;
 
 Status SourceFence::Survey(std::deque<SourceServer>& sources) {
   guards_.clear();
-  run_ids_.clear();
+  process_ids_.clear();
   for (SourceServer& source : sources) {
-    // Pin the guard to the run_id seen on the source's own connection, because behind a load
+    // Pin the guard to the process seen on the source's own connection, because behind a load
     // balancer a new connection could reach another server.
     KIWI_ASSIGN_OR_RETURN(const Value info, source.Ask(0, {"INFO", "server"}));
     SourceAddress address = source.address();
-    address.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
+    address.identity = {ServerIdentity::Kind::kProcess, ProcessIdIn(info.text)};
     KIWI_RETURN_IF_ERROR(AddGuard(address, /*streamed=*/true).status());
   }
   return Renew();
@@ -458,50 +460,50 @@ Status SourceFence::CheckSentinels() {
 Result<std::string> SourceFence::AddGuard(const SourceAddress& address, bool streamed) {
   KIWI_ASSIGN_OR_RETURN(const Value info, SourceServer(address).Ask(0, {"INFO"}));
   SourceAddress process = address;
-  process.identity = {ServerIdentity::Kind::kProcess, InfoField(info.text, "run_id")};
-  std::string run_id = process.identity.id;
-  if (run_id.empty()) {
+  process.identity = {ServerIdentity::Kind::kProcess, ProcessIdIn(info.text)};
+  std::string process_id = process.identity.id;
+  if (process_id.empty()) {
     return Status(StatusCode::kInvalidArgument,
                   address.address.ToString() +
                       (info.error ? " refuses INFO: " + info.text : " reports no run_id"));
   }
-  if (std::ranges::count(guards_, run_id, &Guard::run_id) == 0) {
+  if (std::ranges::count(guards_, process_id, &Guard::process_id) == 0) {
     guards_.push_back(std::make_unique<Guard>(this, process, info.text, streamed));
-    if (guards_.back()->was_replica()) replica_ids_.insert(run_id);
+    if (guards_.back()->was_replica()) replica_ids_.insert(process_id);
   }
-  return run_id;
+  return process_id;
 }
 
 // Guards the other servers that the guarded server lists. Also records the guarded server's own
-// node ids in run_ids_, so that it is recognized even if other servers list it under a wrong
+// node ids in process_ids_, so that it is recognized even if other servers list it under a wrong
 // address.
 Status SourceFence::AddNeighbours(Guard* guard) {
   std::vector<Member> members;
   if (options_.is_kiwi) {
     KIWI_ASSIGN_OR_RETURN(const Value status, guard->Ask({"RAFT.STATUS"}));
-    run_ids_[KiwiIdentity(status).id] = guard->run_id();
+    process_ids_[KiwiIdentity(status).id] = guard->process_id();
     members = OtherMembers(status);
   }
   if (options_.whole_cluster) {
     KIWI_ASSIGN_OR_RETURN(const Value list, guard->Ask({"CLUSTER", "NODES"}));
     KIWI_ASSIGN_OR_RETURN(const std::vector<ListedNode> nodes, ParseClusterNodes(list.text));
     for (const ListedNode& node : nodes) {
-      if (node.myself) run_ids_[node.id] = guard->run_id();
+      if (node.myself) process_ids_[node.id] = guard->process_id();
       members.push_back(node.AsMember(guard->address().connect.tls != nullptr));
     }
   }
   Status first;
   for (const Member& member : members) {
-    if (run_ids_.contains(member.identity.id)) continue;
-    const Result<std::string> run_id =
+    if (process_ids_.contains(member.identity.id)) continue;
+    const Result<std::string> process_id =
         AddGuard({member.address, guard->address().connect, member.identity}, /*streamed=*/false);
-    if (run_id.ok()) {
-      run_ids_[member.identity.id] = *run_id;
-    } else if (run_id.status().code() == StatusCode::kNetwork && !member.connected) {
+    if (process_id.ok()) {
+      process_ids_[member.identity.id] = *process_id;
+    } else if (process_id.status().code() == StatusCode::kNetwork && !member.connected) {
       report_->Warn(member.identity.ToString() +
                     " is down and cannot be paused; do not start it again");
     } else {
-      KeepFirstError(&first, run_id.status());
+      KeepFirstError(&first, process_id.status());
     }
   }
   return first;
@@ -529,7 +531,7 @@ Status SourceFence::Hold() {
 Status SourceFence::Check() {
   KIWI_RETURN_IF_ERROR(Renew());
   for (const std::unique_ptr<Guard>& guard : guards_) {
-    if (guard->is_replica() != (replica_ids_.contains(guard->run_id()) && !guard->streamed())) {
+    if (guard->is_replica() != (replica_ids_.contains(guard->process_id()) && !guard->streamed())) {
       return {StatusCode::kAborted,
               "a failover has changed the role of " + guard->address().address.ToString()};
     }

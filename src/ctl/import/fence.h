@@ -137,7 +137,7 @@ class SourceFence {
   class Guard;
 
   // Creates a Guard, which keeps the server paused, unless the server already has one. Returns the
-  // server's run_id.
+  // server's process id (ProcessIdIn).
   Result<std::string> AddGuard(const SourceAddress& address, bool streamed);
   Status AddNeighbours(Guard* guard);
   Status CheckSentinels();
@@ -146,8 +146,9 @@ class SourceFence {
   ImportReport* const report_;
   std::atomic<int64_t> pause_ms_{0};
   std::vector<std::unique_ptr<Guard>> guards_;  // The first one guards the import's first source.
-  std::map<std::string, std::string> run_ids_;  // The run_id of each guarded member, by its id.
-  // The run_id of each server that was ever guarded as a replica.
+  // The process id of each guarded member, by its node id.
+  std::map<std::string, std::string> process_ids_;
+  // The process id of each server that was ever guarded as a replica.
   std::set<std::string> replica_ids_;
   Sentinels sentinels_;
 };

@@ -224,8 +224,8 @@ Result<std::string> ScanFeed::ReadWriteMark() {
   const auto field = [&info](std::string_view name) { return InfoField(info.text, name); };
   // Detect a restart or a failover. process_id is included because Kvrocks has no run_id. The role
   // of a Kiwi node is left out, because the node has the same data in every role.
-  const std::string process =
-      field("run_id") + " " + field("process_id") + (server_->is_kiwi() ? "" : field("role"));
+  const std::string process = ProcessIdIn(info.text) + " " + field("process_id") +
+                              (server_->is_kiwi() ? "" : field("role"));
   if (process_.empty()) process_ = process;
   if (process != process_) {
     return Status(StatusCode::kAborted,

@@ -264,7 +264,7 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(bool needs_listed, Imp
   std::set<std::string> root_ids;
   for (SourceServer* root : roots_) {
     KIWI_ASSIGN_OR_RETURN(const Value info, root->Ask(0, {"INFO"}));
-    root_ids.insert(InfoField(info.text, "run_id"));
+    root_ids.insert(ProcessIdIn(info.text));
     for (const Address& address : Note(info.text, /*is_root=*/true)) listed.insert(address);
   }
   root_ids.erase("");
@@ -283,7 +283,7 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(bool needs_listed, Imp
       refusing.push_back(replica.address);
     }
     // Behind NAT, the address that a replica announces can lead to its master.
-    if (role.empty() || (role != "slave" && root_ids.contains(InfoField(info, "run_id")))) {
+    if (role.empty() || (role != "slave" && root_ids.contains(ProcessIdIn(info)))) {
       report->Warn(
           "cannot query the replica " + name +
           "; if it was promoted, Kiwi lacks its writes. If it is stopped, keep it stopped");
@@ -297,7 +297,7 @@ Result<std::vector<SourceAddress>> ReplicaTracker::Verify(bool needs_listed, Imp
     }
     for (const Address& address : Note(info, /*is_root=*/false)) listed.insert(address);
     found.push_back(replica);
-    run_ids[replica.address] = InfoField(info, "run_id");
+    run_ids[replica.address] = ProcessIdIn(info);
   }
   for (const Address& address : refusing) {
     if (listed.contains(address)) continue;
