@@ -9,6 +9,7 @@
 #include <variant>
 #include <vector>
 
+#include "base/address.h"
 #include "base/fields.h"
 #include "base/numbers.h"
 #include "base/scheduler/priority.h"
@@ -22,6 +23,7 @@
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
+#include "commands/core/cluster_state.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -103,18 +105,43 @@ std::optional<ClientFilter> FilterArgs(Context& ctx, bool kills) {
   return std::nullopt;
 }
 
+// Returns the lines for the replication links that INFO and ROLE imply: on the leader one for each
+// follower, and on a follower one for the leader. Their ids are node ids. They are no client
+// connections, so no other CLIENT command finds them.
+std::string ListMemberLinks(Context& ctx, const ClientFilter& filter) {
+  const ClusterState cluster = ctx.server->describe_cluster();
+  const ClusterNode* const self = cluster.self();
+  const int64_t now_ms = ctx.server->clock->WallMs();
+  std::string lines;
+  const auto add = [&](const ClusterNode& node, ClientType type) {
+    const ClientInfo link{.id = node.node,
+                          .node = cluster.own,
+                          .address = Address{node.host, node.bus_port}.ToString(),
+                          .local_address = Address{self->host, self->bus_port}.ToString(),
+                          .age_s = std::max<int64_t>(now_ms - node.linked_since_ms, 0) / 1000,
+                          .idle_s = node.lag_s,
+                          .type = type};
+    if (filter.Matches(link)) lines += FormatClientInfo(link) + "\n";
+  };
+  if (cluster.hides_members || !cluster.ok || self == nullptr) return lines;
+  for (const ClusterNode* const node : cluster.followers()) add(*node, ClientType::kReplica);
+  if (!cluster.leads() && cluster.leader() != nullptr) add(*cluster.leader(), ClientType::kMaster);
+  return lines;
+}
+
 // A node that does not answer is left out, because programs such as Bull list their workers while
 // a node is down.
 void ClientList(Context& ctx) {
   const std::optional<ClientFilter> filter = FilterArgs(ctx, /*kills=*/false);
   if (!filter) return;
-  ReplyForAllNodes(ctx, request::kListClients, {ctx.args.begin(), ctx.args.end()},
-                   request::ListHere(*ctx.server, *filter, ctx.session),
-                   [](const auto& outcome, resp::ReplyWriter& reply) {
-                     std::string text;
-                     for (const auto& [node, answer] : outcome.replies) text += answer.text;
-                     reply.Verbatim(text);
-                   });
+  ReplyForAllNodes(
+      ctx, request::kListClients, {ctx.args.begin(), ctx.args.end()},
+      request::ListHere(*ctx.server, *filter, ctx.session),
+      [links = ListMemberLinks(ctx, *filter)](const auto& outcome, resp::ReplyWriter& reply) {
+        std::string text = links;
+        for (const auto& [node, answer] : outcome.replies) text += answer.text;
+        reply.Verbatim(text);
+      });
 }
 
 void ClientKill(Context& ctx) {

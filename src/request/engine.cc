@@ -380,6 +380,7 @@ void Engine::AddKeyspaceStats(metrics::Report& out) {
   rows.Resettable("expired_keys", {"kiwi_expired_keys_total", "Keys deleted because they expired."},
                   keyspace_->expired_keys());
   rows.Resettable("expired_fields", keyspace_->expired_fields());
+  rows.Resettable("expired_subkeys", keyspace_->expired_fields());  // The name in Redis.
 
   const metrics::Rows memory(out, metrics::kInfoMemory);
   if (!memory) return;
@@ -417,6 +418,12 @@ void Engine::AddPersistenceStats(metrics::Report& out) {
               "rdb_last_cow_size", "rdb_last_load_keys_expired", "rdb_last_load_keys_loaded",
               "aof_rewrites_consecutive_failures", "aof_last_cow_size", "module_fork_in_progress",
               "module_fork_last_cow_size"});
+  if (!disk_->persistent() || !rows.in_info()) return;
+  const uint64_t base_bytes = snapshots_->disk_bytes();
+  rows.Field("aof_current_size", base_bytes + disk_->log().SizeBytes());
+  rows.Field("aof_base_size", base_bytes);
+  rows.Zeros(
+      {"aof_pending_rewrite", "aof_buffer_length", "aof_pending_bio_fsync", "aof_delayed_fsync"});
 }
 
 void Engine::AddStorageStats(metrics::Report& out) {

@@ -67,6 +67,7 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   }
   if (!command.Is(commands::kReadOnly)) {
     const bool may_defer = command.Is(commands::Special::kSync) ||
+                           command.Is(commands::Special::kReplicaOf) ||
                            (command.parent && command.parent->Is(commands::Special::kClient));
     auto* const deferred = may_defer ? &batch.outcome.deferred : nullptr;
     return batch.Answer(

@@ -98,6 +98,8 @@ class ReadPath {
   // longer have to delete them.
   void NoneExpiredLeft() { expired_left_.store(false, std::memory_order_relaxed); }
 
+  const commands::ServerView& server() const { return *server_; }
+
  private:
   Step AnswerRead(Batch& batch, Request& request);
   Step AnswerDetached(Batch& batch, Request& request);

@@ -103,6 +103,11 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
   if (request.command->Is(commands::kScript)) {
     if (const auto step = scripts_->AdmitQueued(batch, request)) return *step;
   }
+  if (const auto refusal = request.command->spec->refusal) {
+    if (const std::string_view error = refusal(reads_->server(), batch.ArgsOf(request));
+        !error.empty())
+      return batch.Reject(error);
+  }
   // Store the command only if EXEC can still run the transaction.
   if (session.multi.can_exec()) {
     if (const auto step = admission_->AdmitSize(batch, request, session.multi.bytes()))

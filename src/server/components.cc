@@ -203,6 +203,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
           .peers = &peer_calls,
           .invalidations = &invalidations,
           .data_files = &data_files,
+          .feed = &feed,
           .path = &path,
           .membership = &membership,
           .backups = &backups,

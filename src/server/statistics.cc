@@ -77,7 +77,8 @@ void AddProcessStats(Components& parts, metrics::Report& out) {
   rows.Constant("gcc_version", kGccVersion);
   rows.Field("process_id", getpid());
   rows.Field("process_supervised", Service::IsSupervised(config) ? "systemd" : "no");
-  rows.Field("run_id", parts.run_id);
+  rows.Field("run_id", parts.membership.roster.SharedRunId().value_or(parts.run_id));
+  rows.Field("kiwi_run_id", parts.run_id);
   rows.Field("tcp_port",
              plain_port != 0 ? plain_port : parts.acceptor.ports().port(PortKind::kTls));
   rows.Field("server_time_usec", now_us);
@@ -207,6 +208,7 @@ void Components::AddStats(metrics::Report& out) {
   feed.AddStats(
       registry, [this] { return membership.roster.Describe(); }, clock->MonotonicNs() / 1'000'000,
       out);
+  membership.cluster_watch.AddStats(out);
   pubsub.AddStats(out);
   tracking.AddStats(out);
   users.log().AddStats(out);

@@ -24,7 +24,7 @@ DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"cluster|replicate", b"script|de
 
 # Kiwi lacks these fields. Most describe Valkey's threads, its event loop or its hash tables.
 INFO_LEFT_OUT = re.compile("main_thread|eventloop_|io_threaded_|hashtable_rehashing|allocator_muzzy|listener0|"
-                           "replicas_waiting_psync|total_watched_keys")
+                           "total_watched_keys")
 
 INFO_FREE_FORM = re.compile("redis_build_id|run_id|master_replid|executable|config_file|os$|mem_allocator|"
                             "(cmdstat|errorstat|latency_percentiles)_")

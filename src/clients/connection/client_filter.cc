@@ -33,12 +33,6 @@ bool ParseClientType(std::string_view name, ClientType* type) {
   return found.has_value();
 }
 
-std::string_view IpOf(const ClientInfo& client) {
-  if (client.unix_socket) return {};
-  const std::string_view ip = std::string_view(client.address).substr(0, client.address.rfind(':'));
-  return ip.starts_with('[') ? ip.substr(1, ip.size() - 2) : ip;
-}
-
 // If a filter is repeated, the last one wins, except that ids accumulate. A method that returns
 // false has set `error_`.
 class FilterParser {
@@ -185,7 +179,7 @@ bool FilterParser::ParseProperty(std::string_view name, std::string_view value) 
   }
   if (name == "ip") {
     condition_ = [value](const ClientInfo& client) {
-      return !value.empty() && IpOf(client) == value;
+      return !value.empty() && client.ip() == value;
     };
     return true;
   }

@@ -30,6 +30,12 @@ void ClientRecord::SetLibraryVersion(std::string_view version) {
   library_version_ = version;
 }
 
+void ClientRecord::Announce(std::string_view host, int port) {
+  MutexLock lock(mu_);
+  announced_host_ = host;
+  announced_port_ = port;
+}
+
 void ClientRecord::SetUser(std::string_view user) {
   MutexLock lock(mu_);
   user_ = user;
@@ -116,6 +122,8 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   info.user = user_;
   info.library_name = library_name_;
   info.library_version = library_version_;
+  info.announced_host = announced_host_;
+  info.announced_port = announced_port_;
   return info;
 }
 
@@ -152,6 +160,10 @@ std::vector<ClientInfo> ClientRegistry::List(const commands::ClientFilter& filte
     MutexLock lock(stripe.mu);
     for (const auto& [id, entry] : stripe.entries) {
       if (entry.record->Has(ClientRecord::kCloseSoon)) continue;
+      // Describing a client is costly, and each INFO and ROLE asks for the replicas.
+      if (filter.type == commands::ClientType::kReplica &&
+          !entry.record->Has(ClientRecord::kReplica))
+        continue;
       ClientInfo info = entry.record->Describe(now_ms);
       if (filter.Matches(info)) clients.push_back(std::move(info));
     }

@@ -143,6 +143,8 @@ class ClientRecord {
   void SetUser(std::string_view user) KIWI_EXCLUDES(mu_);
   void SetLibraryName(std::string_view name) KIWI_EXCLUDES(mu_);
   void SetLibraryVersion(std::string_view version) KIWI_EXCLUDES(mu_);
+  // Sets the address at which a replica serves its own clients.
+  void Announce(std::string_view host, int port) KIWI_EXCLUDES(mu_);
   std::string name() const KIWI_EXCLUDES(mu_);
   // The queue through which other threads send messages to the client. Null if the client expects
   // no messages.
@@ -157,6 +159,8 @@ class ClientRecord {
   std::string user_ KIWI_GUARDED_BY(mu_);
   std::string library_name_ KIWI_GUARDED_BY(mu_);
   std::string library_version_ KIWI_GUARDED_BY(mu_);
+  std::string announced_host_ KIWI_GUARDED_BY(mu_);
+  int announced_port_ KIWI_GUARDED_BY(mu_) = 0;
   std::shared_ptr<PushQueue> push_queue_ KIWI_GUARDED_BY(mu_);
 };
 

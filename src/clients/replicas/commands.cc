@@ -10,6 +10,7 @@
 #include "clients/replicas/data_file.h"
 #include "clients/replicas/feed.h"
 #include "commands/core/args.h"
+#include "commands/core/client_info.h"
 #include "commands/core/cluster_state.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/server_view.h"
@@ -158,12 +159,18 @@ void ReplConf(Context& ctx) {
     } else if (EqualsIgnoreCase(ctx.args[i], "rdb-filter-only")) {
       if (!FilterArg(ctx, value, &options)) return;
     } else if (EqualsIgnoreCase(ctx.args[i], "listening-port")) {
-      if (!IntArg(ctx, value, &number)) return;
+      if (!RangeArg(ctx, value, 0, UINT16_MAX, &number)) return;
+      options.port = static_cast<int>(number);
+    } else if (EqualsIgnoreCase(ctx.args[i], "ip-address")) {
+      constexpr size_t kHostBytesMax = 255;
+      if (value.size() > kHostBytesMax || !ValidClientName(value))
+        return ctx.reply.Error("ERR REPLCONF ip-address is not a host name or address");
+      options.host = value;
     } else if (EqualsIgnoreCase(ctx.args[i], "capa")) {
       options.names_stream = options.names_stream || EqualsIgnoreCase(value, "psync2");
     } else if (EqualsIgnoreCase(ctx.args[i], "version")) {
       options.takes_field_expiry = IsValkey9OrLater(value);
-    } else if (!EqualsIgnoreCase(ctx.args[i], "ip-address")) {
+    } else {
       return ctx.reply.Error("ERR Unrecognized REPLCONF option: " +
                              std::string(UpToNul(ctx.args[i])));
     }

@@ -384,61 +384,60 @@ void AddMasterLinkStats(const commands::ClusterState& cluster, uint64_t offset,
   rows.Constant("master_sync_in_progress", 0);
   rows.Field("slave_read_repl_offset", offset);
   rows.Field("slave_repl_offset", offset);
+  rows.Zeros({"replicas_repl_buffer_size", "replicas_repl_buffer_peak"});
   if (!cluster.ok) {
     const bool heard = leader != nullptr && leader->node != cluster.own && leader->heard_ms != 0;
     rows.Field("master_link_down_since_seconds", heard ? leader->lag_s : -1);
   }
-  rows.Constant("slave_priority", 100);
+  const commands::ClusterNode* const self = cluster.self();
+  rows.Field("slave_priority", self != nullptr ? self->priority() : 0);
   // Without cluster-enabled, followers are not read-only, because they forward writes.
   rows.Field("slave_read_only", cluster.enabled);
   rows.Constant("replica_announced", 1);
 }
 
+}  // namespace
+
 // Tools compute a replica's lag by subtracting its offset from the master's. So each Raft
-// follower's offset is reported as `offset` minus the number of log entries by which the follower
-// lags.
-void AddReplicaStats(const commands::ClusterState& cluster,
-                     std::span<const commands::ClientInfo> clients, uint64_t offset,
-                     const metrics::Rows& rows) {
-  std::vector<std::string> replicas;
-  const auto add = [&replicas](std::string_view host, std::string_view port, bool online,
-                               uint64_t received, int64_t lag_s) {
-    replicas.push_back(fmt::format("ip={},port={},state={},offset={},lag={}", host, port,
-                                   online ? "online" : "send_bulk", received, lag_s));
-  };
-  const commands::ClusterNode* const self = cluster.self();
-  for (const commands::ClusterNode& node : cluster.nodes) {
-    if (!cluster.is_primary() || node.node == cluster.own || node.failed) continue;
-    const uint64_t lag =
-        self != nullptr && self->offset > node.offset ? self->offset - node.offset : 0;
-    add(node.host, std::to_string(node.port), !node.loading, offset - std::min(lag, offset),
-        node.lag_s);
+// follower's offset is reported as this node's minus the number of log entries by which the
+// follower lags.
+ReplicaList ListReplicas(const commands::ClusterState& cluster, const ReplicationStats& feed,
+                         std::span<const commands::ClientInfo> clients) {
+  const uint64_t log_offset = cluster.own_offset();
+  ReplicaList list{.offset = feed.active() ? feed.stream.offset : log_offset, .replicas = {}};
+  for (const commands::ClusterNode* const node : cluster.followers()) {
+    const uint64_t lag = log_offset - std::min(node->offset, log_offset);
+    list.replicas.push_back({node->host, node->port, !node->loading,
+                             list.offset - std::min(lag, list.offset), node->lag_s});
   }
   for (const commands::ClientInfo& client : clients) {
-    const std::string_view address = client.address;
-    const size_t colon = std::min(address.rfind(':'), address.size());
-    const std::string_view port = address.substr(std::min(colon + 1, address.size()));
-    add(address.substr(0, colon), port, client.synchronized, client.acknowledged, client.idle_s);
+    std::string host = client.announced_host;
+    if (host.empty()) host = client.ip();
+    list.replicas.push_back({std::move(host), client.announced_port, client.synchronized,
+                             client.acknowledged, client.idle_s});
   }
-  rows.Field("connected_slaves", replicas.size());
-  for (size_t i = 0; i < replicas.size(); ++i) rows.Field("slave" + std::to_string(i), replicas[i]);
+  return list;
 }
-
-}  // namespace
 
 void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
                          std::span<const commands::ClientInfo> replicas,
                          const metrics::Rows& rows) {
-  const commands::ClusterNode* const self = cluster.self();
-  const uint64_t log_offset = self != nullptr ? self->offset : 0;
-  const uint64_t offset = feed.active() ? feed.stream.offset : log_offset;
+  const ReplicaList list = ListReplicas(cluster, feed, replicas);
   rows.Field("role", cluster.is_primary() ? "master" : "slave");
-  if (!cluster.is_primary()) AddMasterLinkStats(cluster, log_offset, rows);
-  AddReplicaStats(cluster, replicas, offset, rows);
+  if (!cluster.is_primary()) AddMasterLinkStats(cluster, cluster.own_offset(), rows);
+  rows.Field("connected_slaves", list.replicas.size());
+  for (size_t i = 0; i < list.replicas.size(); ++i) {
+    const ReplicaList::Replica& replica = list.replicas[i];
+    rows.Field("slave" + std::to_string(i),
+               fmt::format("ip={},port={},state={},offset={},lag={},type=replica", replica.host,
+                           replica.port, replica.online ? "online" : "send_bulk", replica.offset,
+                           replica.lag_s));
+  }
+  rows.Constant("replicas_waiting_psync", 0);
   rows.Constant("master_failover_state", "no-failover");
   rows.Field("master_replid", feed.active() ? feed.stream.id : cluster.replication_id);
   rows.Constant("master_replid2", std::string(40, '0'));
-  rows.Field("master_repl_offset", offset);
+  rows.Field("master_repl_offset", list.offset);
   rows.Constant("second_repl_offset", -1);
   rows.Field("repl_backlog_active", feed.active());
   rows.Field("repl_backlog_size", feed.backlog_size);
@@ -454,6 +453,7 @@ void ReplicationFeed::AddStats(connection::ClientRegistry& clients,
   const metrics::Rows memory(out, metrics::kInfoMemory);
   memory.Field("mem_replication_backlog", feed.backlog_bytes());
   memory.Field("mem_total_replication_buffers", feed.backlog_bytes());
+  memory.Constant("mem_replicas_repl_buffer", 0);
 
   const metrics::Rows totals(out, metrics::kInfoStats);
   totals.Resettable("sync_full", feed.full_syncs);

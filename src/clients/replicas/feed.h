@@ -50,6 +50,9 @@ struct ReplicaOptions {
   // The replica supports JSON. It cannot say so, but proves it by loading an RDB file that has a
   // document. A server without JSON would ignore the commands that store one.
   bool takes_documents = false;
+  // The address at which the replica serves clients. Without a host, it is that of the connection.
+  std::string host = {};
+  int port = 0;
 };
 
 // --- statistics ---
@@ -66,9 +69,26 @@ struct ReplicationStats {
   uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
 };
 
-// Adds the fields of INFO replication. The Raft leader is reported as the master. The other nodes,
-// and the clients in `replicas`, are reported as its replicas. Offsets refer to the replication
-// stream if this node has one, and are Raft log indexes otherwise.
+// A node's offset and replicas, as both INFO and ROLE show them.
+struct ReplicaList {
+  struct Replica {
+    std::string host;
+    int port = 0;
+    bool online = false;
+    uint64_t offset = 0;
+    int64_t lag_s = 0;
+  };
+  // Offsets refer to the replication stream if this node has one, and are Raft log indexes
+  // otherwise.
+  uint64_t offset = 0;
+  std::vector<Replica> replicas;
+};
+
+// Lists the followers that `cluster` shows, and then `clients`, which replicate from this node.
+ReplicaList ListReplicas(const commands::ClusterState& cluster, const ReplicationStats& feed,
+                         std::span<const commands::ClientInfo> clients);
+
+// Adds the fields of INFO replication. `replicas` are the clients that replicate from this node.
 void AddReplicationStats(const commands::ClusterState& cluster, const ReplicationStats& feed,
                          std::span<const commands::ClientInfo> replicas, const metrics::Rows& rows);
 
@@ -301,6 +321,7 @@ class ReplicaClient {
   void Begin() {
     follows_ = true;
     pushes_.Open()->ServeReplica();
+    record_.Announce(options_.host, options_.port);
     record_.SetFlag(connection::ClientRecord::kReplica, true);
   }
 

@@ -97,7 +97,7 @@ void WriteReplica(const ClusterState& cluster, const ClusterNode& node, ReplyWri
   fields.Add("master-link-status", cluster.ok && !node.failed && !node.loading ? "ok" : "err");
   fields.Add("master-host", leader != nullptr ? leader->host : "?");
   fields.Add("master-port", leader != nullptr ? leader->port : 0);
-  fields.Add("slave-priority", 100);
+  fields.Add("slave-priority", node.priority());
   fields.Add("slave-repl-offset", static_cast<int64_t>(node.offset));
   fields.Add("replica-announced", 1);
   fields.Write(reply);

@@ -49,6 +49,7 @@ void ClusterWatch::Tick() {
   const std::optional<LeaderChange> change = roster_->Maintain();
   if (change) AnnounceLeader(*change);
   DisconnectMisinformed(change && change->changes_own_role);
+  PursuePromotions();
   if (MutexLock lock(replicas_mu_); min_replicas_ > 0) CountReplicas();
   if (admission_->lacks_shard_options()) {
     RefuseAsShard();
@@ -87,6 +88,52 @@ void ClusterWatch::SetMinReplicas(int64_t count) {
   CountReplicas();
 }
 
+void ClusterWatch::AddStats(metrics::Report& out) {
+  const metrics::Rows rows(out, metrics::kInfoReplication);
+  MutexLock lock(replicas_mu_);
+  if (min_replicas_ > 0) rows.Field("min_slaves_good_slaves", good_replicas_);
+}
+
+void ClusterWatch::Promote(std::function<void(Status)> done) {
+  constexpr int64_t kPatienceNs = 5'000'000'000;  // Covers an election and a few attempts.
+  MutexLock lock(promotions_mu_);
+  promotions_.push_back({own_.clock->MonotonicNs() + kPatienceNs, std::move(done)});
+}
+
+void ClusterWatch::PursuePromotions() {
+  // The leader holds back writes during each attempt, so leave it time between them.
+  constexpr int64_t kRetryNs = 1'000'000'000;
+  raft::Node& node = own_.node();
+  const int64_t now_ns = own_.clock->MonotonicNs();
+  const bool leads = node.is_leader();
+  const bool has_leader = node.leader() != raft::kNoNode;
+  std::vector<Promotion> ended;
+  bool wanted = false;
+  {
+    MutexLock lock(promotions_mu_);
+    while (!promotions_.empty() &&
+           (leads || own_.draining() || promotions_.front().deadline_ns <= now_ns)) {
+      ended.push_back(std::move(promotions_.front()));
+      promotions_.pop_front();
+    }
+    wanted = !promotions_.empty();
+  }
+  for (const Promotion& promotion : ended) {
+    promotion.done(
+        leads ? Status()
+        : has_leader
+            ? Status(StatusCode::kUnknownOutcome,
+                     "this node did not take over the leadership in time")
+            : Status(StatusCode::kUnavailable,
+                     "this node reaches no quorum, so it cannot become the leader; "
+                     "kiwi-ctl recover restores a cluster that has lost its quorum for good"));
+  }
+  if (!wanted || !has_leader || now_ns < next_promotion_ns_) return;
+  next_promotion_ns_ = now_ns + kRetryNs;
+  KIWI_LOG(kInfo, "asking for the leadership, because a client has sent REPLICAOF NO ONE");
+  (void)node.handover().Transfer(node.id());
+}
+
 void ClusterWatch::UpdateGate() {
   raft::Node& node = own_.node();
   const identity::Condition stuck = {identity::State::kWaiting,
@@ -107,6 +154,7 @@ void ClusterWatch::CountReplicas() {
     }
     reachable += static_cast<int64_t>(feed_->started());
   }
+  good_replicas_ = reachable;
   admission_->RefuseWrites(request::Admission::kFewReplicas, reachable < min_replicas_);
 }
 

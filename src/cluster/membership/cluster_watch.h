@@ -3,10 +3,14 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <deque>
+#include <functional>
 #include <string>
 
 #include "base/clock.h"
+#include "base/metrics/report.h"
 #include "base/mutex.h"
+#include "base/status.h"
 #include "clients/connection/client_registry.h"
 #include "clients/pubsub/pubsub.h"
 #include "clients/replicas/feed.h"
@@ -28,12 +32,12 @@ namespace kiwi::membership {
 class HealthCheck;
 
 // Decides whether this node accepts or refuses clients (request::ClientGate), announces new
-// leaders, disconnects clients that believe in an outdated role, and enforces
-// min-replicas-to-write. If this node leads a shard that it cannot serve, also transfers the
-// leadership.
+// leaders, disconnects clients that believe in an outdated role, carries out REPLICAOF NO ONE, and
+// enforces min-replicas-to-write. If this node leads a shard that it cannot serve, also transfers
+// the leadership.
 //
 // The first net loop calls Tick. One thread at a time calls UpdateGate. Any thread may call
-// SetMinReplicas.
+// the other methods.
 class ClusterWatch {
  public:
   // The collaborators must outlive every call.
@@ -53,8 +57,19 @@ class ClusterWatch {
   // Refuses writes while fewer than `count` other nodes and replicas are reachable. The node must
   // have started.
   void SetMinReplicas(int64_t count);
+  // Makes this node ask for the leadership during the next few seconds. Tick calls `done` once the
+  // node leads, or with the reason why it has given up. Never blocks, so the caller may hold
+  // stripes.
+  void Promote(std::function<void(Status)> done) KIWI_EXCLUDES(promotions_mu_);
+  void AddStats(metrics::Report& out) KIWI_EXCLUDES(replicas_mu_);
 
  private:
+  struct Promotion {
+    int64_t deadline_ns = 0;
+    std::function<void(Status)> done;
+  };
+
+  void PursuePromotions() KIWI_EXCLUDES(promotions_mu_);
   void CountReplicas() KIWI_REQUIRES(replicas_mu_);
   // Transfers the leadership to another voter. A shard member that was started without
   // cluster-enabled can vote, but cannot serve clients, so it must not lead.
@@ -80,6 +95,10 @@ class ClusterWatch {
   // for a newer one.
   Mutex replicas_mu_;
   int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
+  int64_t good_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
+  Mutex promotions_mu_;
+  std::deque<Promotion> promotions_ KIWI_GUARDED_BY(promotions_mu_);  // The oldest comes first.
+  int64_t next_promotion_ns_ = 0;  // When Tick may ask the leader again.
   // Only HandOverShard uses these two fields. The time is monotonic.
   int64_t next_handover_ns_ = 0;
   size_t handovers_ = 0;

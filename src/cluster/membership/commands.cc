@@ -4,17 +4,22 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <memory>
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/metrics/history.h"
 #include "base/metrics/report.h"
 #include "base/numbers.h"
+#include "base/runtime/future.h"
 #include "base/trace.h"
 #include "clients/connection/client_registry.h"
+#include "clients/replicas/feed.h"
 #include "cluster/membership/services.h"
 #include "commands/core/args.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -345,8 +350,6 @@ void Role(Context& ctx) {
   const ClusterState cluster = ctx.server->describe_cluster().For(UsesTls(ctx.session));
   resp::ReplyWriter& reply = ctx.reply;
   const ClusterNode* const leader = cluster.leader();
-  const ClusterNode* const self = cluster.self();
-  const auto offset = self != nullptr ? static_cast<int64_t>(self->offset) : 0;
   if (ctx.session != nullptr)
     ctx.server->clients->NoteToldRole(ctx.session->id(), cluster.is_primary());
   if (!cluster.is_primary()) {
@@ -355,22 +358,26 @@ void Role(Context& ctx) {
     reply.Bulk(leader != nullptr ? leader->host : "");
     reply.Integer(leader != nullptr ? leader->port : 0);
     reply.Bulk(cluster.ok ? "connected" : "connect");
-    reply.Integer(offset);
+    reply.Integer(static_cast<int64_t>(cluster.own_offset()));
     return;
   }
-  std::vector<const ClusterNode*> replicas;
-  for (const ClusterNode& node : cluster.nodes) {
-    if (node.node != cluster.own && !node.failed && node.reachable()) replicas.push_back(&node);
+  replicas::ReplicationStats feed;
+  if (ctx.server->feed != nullptr) feed = ctx.server->feed->GetStats();
+  std::vector<ClientInfo> clients;
+  if (feed.active()) {
+    clients = ctx.server->clients->List({.type = ClientType::kReplica},
+                                        ctx.server->clock->MonotonicNs() / 1'000'000);
   }
+  const replicas::ReplicaList list = replicas::ListReplicas(cluster, feed, clients);
   reply.Array(3);
   reply.Bulk("master");
-  reply.Integer(offset);
-  reply.Array(replicas.size());
-  for (const ClusterNode* node : replicas) {
+  reply.Integer(static_cast<int64_t>(list.offset));
+  reply.Array(list.replicas.size());
+  for (const replicas::ReplicaList::Replica& replica : list.replicas) {
     reply.Array(3);
-    reply.Bulk(node->host);
-    reply.BulkInteger(node->port);
-    reply.BulkInteger(static_cast<int64_t>(node->offset));
+    reply.Bulk(replica.host);
+    reply.BulkInteger(replica.port);
+    reply.BulkInteger(static_cast<int64_t>(replica.offset));
   }
 }
 
@@ -419,7 +426,7 @@ void Failover(Context& ctx) {
   }
   uint64_t id = 0;
   for (const ClusterNode& node : cluster.nodes) {
-    // A follower lists the leader as a replica, and the other nodes list this follower.
+    // A follower that acts as a primary accepts any member, even itself or the leader.
     if (node.leader && node.node == cluster.own) continue;
     if (!target.host.empty() && node.host == target.host && node.port == target.port)
       id = node.node;
@@ -432,19 +439,45 @@ void Failover(Context& ctx) {
   ReplyChange(ctx, admin.FailOver(id));
 }
 
-void ReplicaOf(Context& ctx) {
-  if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
-    if (ctx.server->describe_cluster().is_primary()) return ctx.reply.Ok();
-    return ctx.reply.Error(
-        "ERR This node is not the leader, and cannot promote itself: RAFT.TRANSFER_LEADER changes "
-        "the leader, and kiwi-ctl recover restores a cluster that has lost its quorum");
+// A Sentinel sends REPLICAOF in one transaction with CLIENT KILL, and repeats that every ten
+// seconds until the role changes. So a refusal must be known before EXEC (CommandTraits::refusal).
+std::string_view ReplicaOfRefusal(const ServerView& server, Args args) {
+  if (!EqualsIgnoreCase(args[1], "no") || !EqualsIgnoreCase(args[2], "one")) {
+    int64_t port = 0;
+    if (!ParseInt64(args[2], &port) || port < 0 || port > UINT16_MAX)
+      return "ERR Invalid master port";
+    return "ERR Kiwi replicates within its own cluster only: RAFT.CLUSTER JOIN makes this node a "
+           "member of another one, and RAFT.TRANSFER_LEADER changes the leader";
   }
-  int64_t port = 0;
-  if (!ParseInt64(ctx.args[2], &port) || port < 0 || port > UINT16_MAX)
-    return ctx.reply.Error("ERR Invalid master port");
-  ctx.reply.Error(
-      "ERR Kiwi replicates within its own cluster only: RAFT.CLUSTER JOIN makes this node a member "
-      "of another one, and RAFT.TRANSFER_LEADER changes the leader");
+  const ClusterState cluster = server.describe_cluster();
+  if (cluster.is_primary()) return {};
+  if (cluster.hides_members) {
+    return "ERR This node refuses writes, and cannot promote itself: RAFT.STATUS names the reason, "
+           "and kiwi-ctl recover restores a cluster that has lost its quorum";
+  }
+  if (cluster.self() == nullptr || !cluster.self()->voter)
+    return "ERR This node does not vote, so it cannot become the leader";
+  return {};
+}
+
+// On a follower, the reply waits for the transfer of the leadership, but the handler does not. So
+// the command also works in a transaction.
+void ReplicaOf(Context& ctx) {
+  if (const std::string_view error = ReplicaOfRefusal(*ctx.server, ctx.args); !error.empty())
+    return ctx.reply.Error(error);
+  if (ctx.server->describe_cluster().is_primary()) return ctx.reply.Ok();
+  if (ctx.deferred == nullptr) return ctx.reply.Error("ERR REPLICAOF cannot wait here");
+  const auto outcome = std::make_shared<Status>();
+  const runtime::Future<Status> ended;
+  ctx.server->membership->cluster_watch.Promote([outcome, end = ended.Completion()](Status status) {
+    *outcome = std::move(status);
+    end({});
+  });
+  ctx.session->reply_holds().push_back(ended);
+  ctx.deferred->Add(ctx.reply, /*bytes=*/0, [outcome](resp::ReplyWriter& reply) {
+    ReplyChange(reply, *outcome);
+    return true;
+  });
 }
 
 constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
@@ -458,10 +491,12 @@ constexpr CommandSpec kReplicationCommands[] = {
           "Transfers leadership to another node. Replies once the transfer is complete."}),
     Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "5.0.0", "O(1)",
-          "Accepts only NO ONE on a primary, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE. With real roles, it makes a follower the leader."},
+         {.special = Special::kReplicaOf, .refusal = ReplicaOfRefusal}),
     Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
          {"(host port | NO ONE)", "1.0.0", "O(1)",
-          "Accepts only NO ONE on a primary, because nodes replicate only within their cluster."}),
+          "Accepts only NO ONE. With real roles, it makes a follower the leader."},
+         {.special = Special::kReplicaOf, .refusal = ReplicaOfRefusal}),
 };
 
 }  // namespace

@@ -1,9 +1,13 @@
 #include "cluster/membership/roster.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <utility>
 
+#include "base/hash.h"
 #include "cluster/shards/core/generation.h"
+#include "raft/core/quorum.h"
 #include "request/admission.h"
 
 namespace kiwi::membership {
@@ -53,12 +57,19 @@ std::optional<LeaderChange> Roster::Maintain() {
   return change;
 }
 
+std::optional<std::string> Roster::SharedRunId() const {
+  const raft::Membership group = node_->membership();
+  if (presentation_ != Presentation::kOneServer || group.cluster_id == 0) return std::nullopt;
+  return Sha1Hex(fmt::format("{}/{}", group.cluster_id, group.generation));
+}
+
 commands::ClusterState Roster::Describe() const {
   const raft::NodeStatus status = node_->GetStatus();
   commands::ClusterState cluster;
   cluster.enabled = presentation_ == Presentation::kCluster;
+  cluster.hides_members = presentation_ == Presentation::kOneServer;
   // The rule is that of PING, so an election that only delays requests does not change the role.
-  cluster.acts_as_primary = presentation_ == Presentation::kOneServer && local_.gate->open() &&
+  cluster.acts_as_primary = cluster.hides_members && local_.gate->open() &&
                             local_.gate->PingError().empty() &&
                             !admission_->refuses_writes(request::Admission::kReadOnly);
   cluster.ok = status.leader != raft::kNoNode;
@@ -83,6 +94,7 @@ commands::ClusterState Roster::Describe() const {
     node.tls_port = self ? own_tls_port_.load() : member.client_tls_port;
     node.bus_port = member.raft_port;
     node.leader = member.id == leader;
+    node.voter = raft::IsVoter(membership, member.id);
     node.linked = self;
     const MemberHealth health = health_->HealthOf(member.id).value_or(MemberHealth());
     node.loading = health.fails_reads;

@@ -60,6 +60,10 @@ class Roster {
   std::optional<LeaderChange> Maintain();
   // Thread-safe.
   commands::ClusterState Describe() const;
+  // Returns the run_id that all members share while they look like one server. It changes only with
+  // the cluster's generation, that is, when data may have been lost. Returns nullopt with real
+  // roles, and on a node that belongs to no cluster yet. Thread-safe.
+  std::optional<std::string> SharedRunId() const;
 
  private:
   ClientAddress AddressOf(raft::NodeId id) const;

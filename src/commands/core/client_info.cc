@@ -59,6 +59,12 @@ bool ValidClientName(std::string_view name) {
   return std::all_of(name.begin(), name.end(), [](char c) { return c >= '!' && c <= '~'; });
 }
 
+std::string_view ClientInfo::ip() const {
+  if (unix_socket) return {};
+  const std::string_view host = std::string_view(address).substr(0, address.rfind(':'));
+  return host.starts_with('[') ? host.substr(1, host.size() - 2) : host;
+}
+
 std::string ClientFlags(const ClientInfo& client) {
   std::string flags(client.monitor ? "O" : "");
   flags += ClientTypeFlag(client);

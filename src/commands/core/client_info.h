@@ -13,7 +13,7 @@
 namespace kiwi::commands {
 
 // The types that CLIENT LIST and CLIENT KILL accept. Traffic between nodes does not use client
-// connections, so no connection is ever a kMaster.
+// connections, so only CLIENT LIST's line for the link to the leader is a kMaster.
 enum class ClientType : uint8_t { kNormal, kPubsub, kMaster, kReplica };
 
 // Selects which acknowledged writes a read is guaranteed to see (docs/decisions/017): all of them
@@ -42,9 +42,9 @@ struct ClientInfo {
   std::string address;  // "127.0.0.1:50312", or "/path:0" for a Unix socket.
   std::string local_address;
   int fd = -1;
-  std::string name;
-  std::string library_name;
-  std::string library_version;
+  std::string name = {};
+  std::string library_name = {};
+  std::string library_version = {};
   std::string user = "default";
   int64_t age_s = 0;
   int64_t idle_s = 0;
@@ -69,7 +69,8 @@ struct ClientInfo {
   uint64_t input_bytes = 0;
   uint64_t output_bytes = 0;
   uint64_t commands_run = 0;
-  std::string last_command;  // A full name such as "client|list". Empty before the first command.
+  std::string last_command =
+      {};  // A full name such as "client|list". Empty before the first command.
   bool close_after_reply = false;
   bool close_soon = false;
   bool transaction_dirty = false;  // A watched key has changed, so EXEC will fail.
@@ -82,10 +83,16 @@ struct ClientInfo {
   bool monitor = false;
   bool synchronized = false;  // The replica has finished its initial sync.
   uint64_t acknowledged = 0;  // The stream offset that a replica has acknowledged.
-  bool tracking = false;      // Set by CLIENT TRACKING ON.
+  // The address that a replica has announced with REPLCONF. Empty and 0 if it has announced none.
+  std::string announced_host = {};
+  int announced_port = 0;
+  bool tracking = false;  // Set by CLIENT TRACKING ON.
   bool tracks_prefixes = false;
   bool redirect_broken = false;
   int64_t tracking_redirect = -1;  // -1 if tracking is off.
+
+  // Returns `address` without its port and brackets, or an empty string for a Unix socket.
+  std::string_view ip() const;
 };
 
 // Returns the letters of the field `flags` in CLIENT LIST.

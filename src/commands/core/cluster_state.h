@@ -28,13 +28,18 @@ struct ClusterNode {
   uint64_t offset = 0;
   int64_t linked_since_ms = 0;  // Unix time, or 0 if unknown.
   uint64_t bytes_queued = 0;    // Waiting to be sent to the node.
+  bool voter = true;
 
+  // Returns the replica priority. A Sentinel never promotes a replica with the priority 0.
+  int priority() const { return voter ? 100 : 0; }
   bool reachable() const { return !host.empty() && port != 0; }
 };
 
 struct ClusterState {
   bool enabled = false;  // cluster-enabled
   bool ok = false;       // A leader is known.
+  // The cluster looks like one server: INFO, ROLE and CLIENT LIST show no member as a replica.
+  bool hides_members = false;
   // This node calls itself a primary even if it does not lead (docs/decisions/096).
   bool acts_as_primary = false;
   uint64_t own = 0;  // This node's raft.node-id.
@@ -69,6 +74,16 @@ struct ClusterState {
   bool leads() const { return ok && leader() != nullptr && leader()->node == own; }
   // Returns true if INFO, ROLE and HELLO call this node a primary.
   bool is_primary() const { return acts_as_primary || leads(); }
+  // Returns the members that this node lists as its replicas.
+  std::vector<const ClusterNode*> followers() const {
+    std::vector<const ClusterNode*> listed;
+    if (hides_members || !leads()) return listed;
+    for (const ClusterNode& node : nodes) {
+      if (node.node != own && !node.failed && node.reachable()) listed.push_back(&node);
+    }
+    return listed;
+  }
+  uint64_t own_offset() const { return self() != nullptr ? self()->offset : 0; }
 };
 
 }  // namespace kiwi::commands

@@ -283,6 +283,7 @@ enum class Special : uint8_t {
   kClient,       // The CLIENT container command.
   kTrace,        // Sets the trace context for the connection's later requests.
   kReplconf,     // Carries the acknowledgements of a Redis replica.
+  kReplicaOf,    // Defers its reply until the leadership has moved.
   kDebug,        // DEBUG. In tests, a script may call DEBUG SLEEP.
   // CONFIG SET. In a transaction, it becomes a kSettings write if it changes only cluster settings.
   kConfigSet,
@@ -423,6 +424,10 @@ struct CommandTraits {
   // Repeats the handler's own check for ACL DRYRUN, and for a write whose user changes before it is
   // applied.
   IndirectDenial indirect_denial = nullptr;
+  // Returns the error with which the handler would refuse the call on this node, or an empty
+  // string. MULTI does not queue such a call, so none of the transaction's commands runs. The
+  // caller must have checked the arity.
+  std::string_view (*refusal)(const ServerView& server, Args args) = nullptr;
 };
 
 // One row of the command table. spec.h has the functions that build rows.

@@ -33,15 +33,16 @@ inline bool AddressArg(Context& ctx, std::string_view text, Address* address) {
 
 // Replies with OK, or with an error whose code tells the client to ask the leader (NOTLEADER), to
 // retry (TRYAGAIN), or to check the outcome (UNKNOWN).
-inline void ReplyChange(Context& ctx, const Status& status) {
-  if (status.ok()) return ctx.reply.Ok();
+inline void ReplyChange(resp::ReplyWriter& reply, const Status& status) {
+  if (status.ok()) return reply.Ok();
   std::string_view code = "ERR ";
   if (status.code() == StatusCode::kNotLeader) code = "NOTLEADER ";
   if (status.code() == StatusCode::kBusy) code = "TRYAGAIN ";
   if (status.code() == StatusCode::kUnknownOutcome || status.code() == StatusCode::kAborted)
     code = "UNKNOWN ";
-  ctx.reply.Error(std::string(code) + std::string(status.message()));
+  reply.Error(std::string(code) + std::string(status.message()));
 }
+inline void ReplyChange(Context& ctx, const Status& status) { ReplyChange(ctx.reply, status); }
 
 class MapEntry {
  public:

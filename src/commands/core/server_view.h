@@ -46,7 +46,8 @@ class Invalidations;
 }
 namespace replicas {
 class DataFileMaker;
-}
+class ReplicationFeed;
+}  // namespace replicas
 namespace request {
 struct RequestPath;
 class Stats;
@@ -140,6 +141,7 @@ struct ServerView {
   peers::PeerCalls* peers = nullptr;
   pubsub::Invalidations* invalidations = nullptr;
   replicas::DataFileMaker* data_files = nullptr;
+  replicas::ReplicationFeed* feed = nullptr;
   request::RequestPath* path = nullptr;
   membership::Services* membership = nullptr;
   backup::Backups* backups = nullptr;

@@ -483,6 +483,6 @@ def test_redis_exporter_reads_every_node(cluster):
         try:
             for node in cluster.servers:
                 page = wait_until("the exporter answers", lambda: scrape(node))
-                assert "\nredis_up 1\n" in page and "\nredis_connected_slaves 2\n" in page and 'role="master"' in page
+                assert "\nredis_up 1\n" in page and "\nredis_connected_slaves 0\n" in page and 'role="master"' in page
         finally:
             exporter.kill()

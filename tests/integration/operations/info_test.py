@@ -120,7 +120,8 @@ def test_a_follower_shows_the_policy_in_force(start_cluster):
 
 def test_aof_is_enabled_if_the_log_is_on_disk():
     for args, enabled in (({}, "1"), ({"storage.backend": "memory"}, "0")):
-        assert info(Server(args).start().client(), "persistence")["aof_enabled"] == enabled
+        fields = info(Server(args).start().client(), "persistence")
+        assert fields["aof_enabled"] == enabled and ("aof_current_size" in fields) == (enabled == "1")
 
 
 def test_info_shows_the_sections_that_were_asked_for():

@@ -398,6 +398,13 @@ def test_a_cutover_from_kiwi_outlasts_a_new_leader_and_pauses_all_nodes(node, cl
             wait_until("the write waits", lambda: info(server, "clients")["blocked_clients"] == "1")
 
 
+def test_a_cutover_from_kiwi_guards_each_member_although_they_share_a_run_id(node, cluster):
+    with Import(node, cluster.leader(), "--cutover", "--no-watch") as run:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
+        assert run.cut_over() == 0, run.said()
+    assert all("cmdstat_client|pause" in info(server) for server in cluster.servers)
+
+
 @pytest.mark.slow
 def test_a_node_of_kiwi_is_not_mistaken_for_its_cluster(cluster, start_cluster):
     """Both clusters have the same id."""

@@ -195,3 +195,16 @@ def test_a_scan_does_not_continue_in_a_restarted_source(node, source, tmp_path):
         node.resume()
         running.wait()
         assert "has restarted" in running.said() or node.command("DBSIZE") == keys
+
+
+def test_a_restart_of_kiwi_is_noticed_although_its_run_id_stays(node, start_node, tmp_path):
+    old = start_node()
+    ok(old.command("SET", "k", 1))
+    run_id = info(old, "server")["run_id"]
+    with RunningImport(tmp_path, node, "--follow", managed_url([old])) as running:
+        running.await_line("stop the writers")
+        running.process.send_signal(signal.SIGSTOP)
+        old.stop()
+        assert info(old.start(), "server")["run_id"] == run_id
+        running.process.send_signal(signal.SIGCONT)
+        assert running.wait() == 2 and "has restarted" in running.said()

@@ -50,28 +50,32 @@ TEST_F(InfoReplicationTest, FollowerIsReplicaOfLeader) {
 }
 
 TEST_F(InfoReplicationTest, LeaderListsFollowers) {
-  EXPECT_THAT(InfoOf(2),
-              StartsWith("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
-                         "slave0:ip=10.0.0.1,port=6379,state=online,offset=90,lag=0\r\n"
-                         "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0\r\n"));
+  EXPECT_THAT(
+      InfoOf(2),
+      StartsWith("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
+                 "slave0:ip=10.0.0.1,port=6379,state=online,offset=90,lag=0,type=replica\r\n"
+                 "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0,type=replica\r\n"));
   EXPECT_THAT(InfoOf(2), HasSubstr("master_repl_offset:100\r\n"));
 }
 
-TEST_F(InfoReplicationTest, FollowerThatActsAsPrimaryListsTheOtherNodes) {
-  cluster_.acts_as_primary = true;
-  EXPECT_THAT(InfoOf(1),
-              StartsWith("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
-                         "slave0:ip=10.0.0.2,port=6380,state=online,offset=90,lag=1\r\n"
-                         "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0\r\n"));
+TEST_F(InfoReplicationTest, OneServerListsNoMember) {
+  cluster_.hides_members = cluster_.acts_as_primary = true;
+  for (const uint64_t node : {1, 2})
+    EXPECT_THAT(InfoOf(node), StartsWith("# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"));
 }
 
 TEST_F(InfoReplicationTest, OffsetsFollowStreamIfThereIsOne) {
   feed_ = {.stream = {"id", 5000}, .backlog_begin = 4000, .backlog_size = 999};
-  replicas_ = {{.address = "10.0.0.9:50000", .synchronized = true, .acknowledged = 4990}};
+  replicas_ = {{.address = "10.0.0.9:50000",
+                .synchronized = true,
+                .acknowledged = 4990,
+                .announced_port = 6400}};
   const std::string info = InfoOf(2);
-  EXPECT_THAT(info, HasSubstr("slave0:ip=10.0.0.1,port=6379,state=online,offset=4990,lag=0\r\n"
-                              "slave1:ip=10.0.0.3,port=6381,state=online,offset=4970,lag=0\r\n"
-                              "slave2:ip=10.0.0.9,port=50000,state=online,offset=4990,lag=0\r\n"));
+  EXPECT_THAT(
+      info,
+      HasSubstr("slave0:ip=10.0.0.1,port=6379,state=online,offset=4990,lag=0,type=replica\r\n"
+                "slave1:ip=10.0.0.3,port=6381,state=online,offset=4970,lag=0,type=replica\r\n"
+                "slave2:ip=10.0.0.9,port=6400,state=online,offset=4990,lag=0,type=replica\r\n"));
   EXPECT_THAT(info, HasSubstr("master_replid:id\r\n"));
   EXPECT_THAT(info,
               HasSubstr("master_repl_offset:5000\r\nsecond_repl_offset:-1\r\n"
@@ -87,8 +91,9 @@ TEST_F(InfoReplicationTest, LinkIsDownWithoutLeader) {
 
 TEST_F(InfoReplicationTest, FollowerThatGetsSnapshotIsNotOnline) {
   cluster_.nodes[2].loading = true;
-  EXPECT_THAT(InfoOf(2),
-              HasSubstr("slave1:ip=10.0.0.3,port=6381,state=send_bulk,offset=70,lag=0\r\n"));
+  EXPECT_THAT(
+      InfoOf(2),
+      HasSubstr("slave1:ip=10.0.0.3,port=6381,state=send_bulk,offset=70,lag=0,type=replica\r\n"));
 }
 
 }  // namespace
