@@ -75,6 +75,7 @@ class HeldWrite final : public Proposal {
     return write_.records();
   }
   scheduler::Priority priority() const override { return write_.priority(); }
+  int64_t cost_ns() const override { return write_.cost_ns(); }
   bool slow() const override { return false; }
   void Failed(ProposalError error) override { write_.Failed(error); }
   int answers() const { return write_.answers; }
