@@ -170,6 +170,8 @@ class Core {
     NodeId holder = kNoNode;
   };
   HeldCommit held_commit() const { return held_commit_; }
+  // True if every read lease that this node has granted has expired.
+  bool LeasesDrained() const { return hold_end_ == 0; }
   // True if a linearizable read may be served at committed() without asking other nodes: this node
   // is the leader, has committed an entry of its term, and holds a lease. A sole voter always holds
   // a lease.
@@ -420,7 +422,6 @@ class Core {
   void SendReceipt(LogIndex index);
   void HandleReceipt(const Message& m);
   void TickHolds();
-  bool LeasesDrained() const { return hold_end_ == 0; }
   int64_t HeldLeaseNs(uint64_t granted_ms) const;
 
   // membership.cc

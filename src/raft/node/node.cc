@@ -3,10 +3,12 @@
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
 
+#include <algorithm>
 #include <memory>
 
 #include "base/log.h"
 #include "base/thread.h"
+#include "raft/node/hold_monitor.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::raft {
@@ -62,7 +64,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .reads = &reads_,
                          .writer = &writer_,
                          .schedule_apply = [this](bool fast) { schedule_apply_(fast); },
-                         .has_listeners = [this] { return has_listeners_(); }}),
+                         .has_listeners = [this] { return has_listeners_(); },
+                         .on_leasing = [this] { tick_thread_.Wake(); }}),
       poison_(options_, &driver_, &applied_, clock, &runtime_),
       applier_(options_, {.machine = machine,
                           .log = log,
@@ -145,8 +148,17 @@ Result<bool> Node::ServeAlone(int64_t patience_ms) {
   return true;
 }
 
+bool Node::AwaitTick() {
+  const int64_t end_ns = SystemClock().MonotonicNs() + options_.tick_ns();
+  for (int64_t ns = options_.tick_ns(); ns > 0; ns = end_ns - SystemClock().MonotonicNs()) {
+    if (driver_.WatchLeases()) ns = std::min(ns, HoldMonitor::kPulseNs);
+    if (!tick_thread_.Sleep(runtime::Duration(ns))) return false;
+  }
+  return true;
+}
+
 void Node::RunTicks() {
-  while (tick_thread_.Sleep(options_.core.tick_ms * 1ms)) {
+  while (AwaitTick()) {
     if (driver_.Tick() && options_.log_on_disk) applier_.RequestCheckpoint(MayBlock::kNo);
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
@@ -196,7 +208,8 @@ std::string Node::storage_error() const {
   if (!status.ok())
     return "the disk is full; enlarge it, or remove other files: " + status.ToString();
   if (!short_of_space()) return {};
-  if (cold_store_failed()) return "the cold store cannot be written; see storage.tier-dir";
+  if (cold_store_failed())
+    return "the disk of storage.tier-dir is full or failing; repair or enlarge it, or delete keys";
   return checkpoints_.disk_full()
              ? "the disk is almost out of space; enlarge it, remove other files, or delete keys"
              : "the Raft log is near raft.log-max-bytes, and checkpoints, which shorten it, fail";

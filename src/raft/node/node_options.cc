@@ -26,7 +26,7 @@ config::Rows NodeRows(NodeOptions& o) {
            "the leader both need this, and raft.read-mode lease."),
       Int("raft.lease-backoff-ms", &o.lease_backoff_ms, kFromField, 0, 600000, kTestOnly,
           "Milliseconds for which a leader first refuses read leases to a follower that has "
-          "delayed writes."),
+          "delayed writes, or is distant."),
       Int("raft.clock-drift-percent", &o.core.clock_drift_percent, "10", 0, 50, 0,
           "Maximum percentage by which the clock of this node may run too fast or too slow."),
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,

@@ -316,6 +316,12 @@ bool RaftDriver::Tick() {
   return snapshot_wanted;
 }
 
+bool RaftDriver::WatchLeases() {
+  MutexLock lock(mu_);
+  holds_.Observe(*core_, *parts_.clock);
+  return !core_->LeasesDrained();
+}
+
 PendingActions RaftDriver::Step(Message message) {
   const NodeId from = message.from;
   if (message.type == MessageType::kSnapshot) {
@@ -340,7 +346,12 @@ PendingActions RaftDriver::Step(Message message) {
   // A candidate that has just started would otherwise continue from its own wall clock.
   if (message.clock_us != 0 && !parts_.entry_clock->synchronized())
     parts_.entry_clock->Heard(static_cast<int64_t>(message.clock_us));
+  const bool answers_heartbeat = message.type == MessageType::kHeartbeatResponse;
+  const bool drained = core_->LeasesDrained();
   const Status status = core_->Step(std::move(message));
+  if (answers_heartbeat && parts_.reads->follower_leases())
+    holds_.OnHeartbeatResponse(*core_, from, now_ns);
+  if (drained && !core_->LeasesDrained()) parts_.on_leasing();
   if (status.code() == StatusCode::kCorruption) {
     NoteSecondLeader(status);
   } else if (!status.ok()) {

@@ -71,6 +71,8 @@ class RaftDriver {
     std::function<void(bool fast)> schedule_apply;
     // Returns true if a client waits for the writes of others. Called under the driver's lock.
     std::function<bool()> has_listeners;
+    // Reports that WatchLeases must be called again. Called under the driver's lock.
+    std::function<void()> on_leasing;
   };
   // The work that the caller of TakeLogWork, the log's current owner, is willing to do.
   struct WorkLimits {
@@ -120,6 +122,9 @@ class RaftDriver {
   // Passes the due ticks to the core. Returns true if a checkpoint must be written because a
   // follower needs a newer snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
+  // Shows the HoldMonitor that this node runs. Returns true if followers hold read leases, and the
+  // call must then be repeated after HoldMonitor::kPulseNs.
+  bool WatchLeases() KIWI_EXCLUDES(mu_);
   // The caller must Dispatch the result.
   [[nodiscard]] PendingActions Step(Message message) KIWI_EXCLUDES(mu_);
   // Offers a received snapshot to the core, along with the message that announced it. Calls

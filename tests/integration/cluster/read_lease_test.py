@@ -9,6 +9,7 @@ import itertools
 import os
 import pathlib
 import re
+import select
 import signal
 import time
 
@@ -317,6 +318,44 @@ def test_a_paused_holder_does_not_stop_writes_and_is_refused_for_a_while(start_c
         repeat("a write waits until the lease has expired", attempt)
         holder.await_lease()
     assert value(scrape(leader.metrics_port), "kiwi_raft_lease_held_seconds_total", node=str(leader.id)) > 0
+
+
+def test_a_distant_follower_gets_no_lease_although_nobody_writes(start_cluster):
+    """The other follower is as near as in another zone."""
+    cluster = start_cluster(CACHE | {BACKOFF: 1000})
+    leader, (distant, near) = cluster.leader(), cluster.followers()
+    ok(leader.command("FAULT.INJECT", "delay", 1, "to", near.id))
+    ok(distant.command("FAULT.INJECT", "delay", 20, "to", leader.id))
+    wait_until("the leader has noticed", lambda: f"later than the quorum node={distant.id}" in leader.log.read_text())
+    with Holder(distant) as refused, Holder(near) as holder:
+        assert_no_lease(refused)
+        holder.await_lease()
+        ok(distant.command("FAULT.CLEAR"))
+        refused.await_lease()
+
+
+def test_a_pause_of_the_leader_is_not_charged_to_a_holder(start_cluster):
+    """The leader stops while a commit waits for the holder, and runs again after the lease has expired."""
+    cluster = start_cluster(CACHE, metrics=True)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    ok(follower.command("FAULT.INJECT", "delay", 30, "to", leader.id))
+
+    def attempt(key):
+        before = backoffs(leader)
+        holder.await_lease()
+        writer.send(encode("SET", key, "new"))
+        time.sleep(0.01)
+        leader.pause()
+        held = not select.select([writer.sock], [], [], 2 * LEASE_SECONDS)[0]
+        leader.resume()
+        ok(writer.read())
+        charged.append(backoffs(leader) != before)
+        return held
+
+    charged = []
+    with Holder(follower) as holder, leader.client() as writer:
+        repeat("the pause meets a held commit", attempt, times=6)
+    assert sum(charged) < 3  # On a busy machine, the holder may really be late.
 
 
 def test_an_orderly_restart_of_a_holder_causes_no_backoff(start_cluster):

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "raft/node/hold_monitor.h"
+#include "testing/manual_clock.h"
 #include "unit/raft/core/script_cluster.h"
 
 namespace kiwi::raft {
@@ -76,8 +77,21 @@ class HoldMonitorTest : public ::testing::Test {
   }
   void AcknowledgeAfter(int64_t ms) {
     HoldCommit();
-    clock_.AdvanceMs(ms);
+    for (; ms > 0; --ms) {
+      clock_.AdvanceMs(1);
+      monitor_.Observe(leader(), clock_);
+    }
     Exchange(3);
+  }
+  // Node 3 answers a heartbeat `ms` after node 2.
+  void AnswerHeartbeatAfter(int64_t ms) {
+    clock_.AdvanceMs(50);
+    leader().Tick();
+    for (const NodeId follower : {2, 3}) {
+      Exchange(follower);
+      monitor_.OnHeartbeatResponse(leader(), follower, clock_.MonotonicNs());
+      clock_.AdvanceMs(ms);
+    }
   }
   void StallUntilExpiry() {
     HoldCommit();
@@ -106,6 +120,31 @@ TEST_F(HoldMonitorTest, RefusesOnlyAHolderThatDelaysForAShareOfTheTime) {
   for (int i = 0; i < 300; ++i) AcknowledgeAfter(i % 45 == 0 ? 55 : 1);
   EXPECT_TRUE(RefusesIn(0));
   EXPECT_FALSE(monitor_.Refuses(2, clock_.MonotonicNs()));
+}
+
+TEST_F(HoldMonitorTest, RefusesAFollowerThatUsuallyAnswersAfterTheQuorum) {
+  for (int i = 0; i < 60; ++i) AnswerHeartbeatAfter(i % 3 == 0 ? 80 : 2);
+  EXPECT_FALSE(RefusesIn(0));
+  for (int i = 0; i < 20; ++i) AnswerHeartbeatAfter(5);
+  EXPECT_TRUE(RefusesIn(0));
+  EXPECT_FALSE(monitor_.Refuses(2, clock_.MonotonicNs()));
+  for (int i = 0; i < 20; ++i) AnswerHeartbeatAfter(0);
+  EXPECT_FALSE(RefusesIn(kBackoffMs));
+}
+
+TEST_F(HoldMonitorTest, ChargesNobodyForPausesOfTheLeader) {
+  for (int i = 0; i < 20; ++i) {
+    HoldCommit();
+    clock_.AdvanceMs(60);
+    Exchange(3);
+  }
+  HoldCommit();
+  clock_.AdvanceMs(200);
+  leader().Tick(4);
+  monitor_.Observe(leader(), clock_);
+  EXPECT_EQ(leader().commit_index(), leader().last_index());
+  EXPECT_EQ(monitor_.backoffs(), 0u);
+  EXPECT_EQ(monitor_.held_ns(), 0);
 }
 
 TEST_F(HoldMonitorTest, BackoffDoublesUpToItsLimitAndIsForgotten) {
