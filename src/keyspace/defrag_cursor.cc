@@ -14,6 +14,10 @@ namespace kiwi::keyspace {
 
 namespace {
 
+constexpr uint64_t kNoBackoffPercent = 96;
+// A walk gains little if it frees less than one part in this many of the memory limit.
+constexpr uint64_t kGoodGainDivisor = 16;
+
 // A body cannot move by itself, so a small one is replaced by a clone. The header of a larger body
 // is too small a share of it to matter.
 void DefragHeader(Object& object, Mover& mover) {
@@ -124,9 +128,12 @@ void InlineDefrag::Measure(bool between_records) {
   const memory::AllocatorStats now = memory::ReadAllocator();
   if (!baseline_ || (between_records && free > margin)) baseline_ = now;
   // Deletions leave holes too, but take no new pages.
-  const uint64_t holes = std::min(now.wasted() - std::min(now.wasted(), baseline_->wasted()),
-                                  now.active - std::min(now.active, baseline_->active));
-  due_ = holes >= std::max(free, margin / 2);
+  hole_bytes_ = std::min(now.wasted() - std::min(now.wasted(), baseline_->wasted()),
+                         now.active - std::min(now.active, baseline_->active));
+  if (free > 2 * margin) backoff_hole_bytes_ = 0;
+  const bool backs_off =
+      hole_bytes_ < backoff_hole_bytes_ && usage.BytesAbove(kNoBackoffPercent) == 0;
+  due_ = hole_bytes_ >= std::max(free, margin / 2) && !backs_off;
 }
 
 // The allocator fills the oldest holes first, so one walk that moves every block beside a hole
@@ -141,6 +148,8 @@ void InlineDefrag::Walk(FunctionRef<bool(DefragCursor&, IsSparse)> step) {
   memory::UseThreadCache(true);
   ReleaseFreeMemory();
   baseline_ = memory::ReadAllocator();
+  const uint64_t gained = wasted - std::min(wasted, baseline_->wasted());
+  if (gained < memory::LimitBytes() / kGoodGainDivisor) backoff_hole_bytes_ = 2 * hole_bytes_;
   due_ = false;
   KIWI_LOG(kWarn,
            "writes waited for defragmentation, because memory is short ms={} "

@@ -47,7 +47,9 @@ class DefragCursor {
 // A value that changes its size class moves, and leaves a hole that only blocks of the old class
 // can fill. So even removals, which are never refused, can exhaust a container. Defragmentation
 // changes no data, so each node decides on its own, and no command pays for it. A walk is the last
-// resort, because it delays all writes for a time that grows with the number of keys.
+// resort, because it delays all writes for a time that grows with the number of keys. After a walk
+// that has gained little, the next one waits for twice as many holes, as long as the container
+// can bear them.
 //
 // Only the applier may use this class, and it must hold no pointer into the keyspace meanwhile.
 class InlineDefrag {
@@ -73,6 +75,8 @@ class InlineDefrag {
   Keyspace& keyspace_;
   int64_t credit_bytes_ = 0;  // The allocations left until the next Measure.
   std::optional<memory::AllocatorStats> baseline_;
+  uint64_t hole_bytes_ = 0;          // At the last Measure.
+  uint64_t backoff_hole_bytes_ = 0;  // Fewer holes are not worth another walk.
   bool due_ = false;
 };
 

@@ -5,6 +5,7 @@ A node may refuse a form or disconnect its client. Run with -s to see the time a
 import collections
 import concurrent.futures
 import contextlib
+import re
 import selectors
 import threading
 import time
@@ -354,3 +355,18 @@ def test_values_that_move_leave_holes(create, content, command, argument, mode, 
         digest = client.command("DEBUG", "DIGEST")
         node.kill()
         assert node.start().command("DEBUG", "DIGEST") == digest
+
+
+@pytest.mark.suite("stress")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("mode, free_megabytes", [("in a script", 8), (MODES[-1], 1)])
+def test_writes_wait_for_defragmentation_ever_more_rarely(mode, free_megabytes, chance):
+    """The pops leave holes in a quarter of the container, which has room for a tenth."""
+    script = "for i = ARGV[1], ARGV[1] + 499 do redis.call('RPUSH', 'k' .. i, unpack(ARGV, 2)) end"
+    with contained_node() as node, node.client() as client:
+        insist(node, [call("EVAL", script, 0, i, *["x" * 49] * 41) for i in range(0, 60_000, 500)])
+        fill(node, client, free_megabytes, chance)
+        write_to_each(node, mode, "LPOP", [f"k{i}" for i in range(0, 60_000, 2)], 1)
+        walks = re.findall(r"waited for defragmentation.*before=(\d+) wasted_bytes=(\d+)", node.log.read_text())
+        gains = [int(before) - int(after) for before, after in walks]
+        assert gains and sum(gain < LIMIT_BYTES / 32 for gain in gains) <= 2
