@@ -130,7 +130,7 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   node_->runtime().SetThreadCheck(ThreadMayBlock);
   node_->persister().SetStorageCheck([this] {
     KIWI_RETURN_IF_ERROR(CheckFolders());
-    return reserve_ ? reserve_->Restore() : Status();
+    return reserve_ ? reserve_->Tick() : Status();
   });
   applier_->SetForwarded(node.core.id, &node_->proposer());
   if (!disk_->log_on_disk()) return;
@@ -160,6 +160,8 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   node_->runtime().OnStop(runtime::Phase::kBeforeDrain, [this] { snapshots_->CancelStaging(); });
   node_->runtime().OnStop(runtime::Phase::kAfterClose, [this] { StopScrubber(); });
 }
+
+bool Engine::ReservesForColdStore() const { return reserve_ && reserve_->covers_cold_store(); }
 
 void Engine::StartWatch(std::vector<std::string> restart_args) {
   const auto probe = [node = node_.get(), keyspace = keyspace_.get()] {

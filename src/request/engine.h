@@ -50,6 +50,9 @@ class Engine {
   Applier& applier() { return *applier_; }
   datadir::SnapshotKeeper& snapshots() { return *snapshots_; }
 
+  // Returns true if the log's datadir::DiskReserve also serves the cold store.
+  bool ReservesForColdStore() const;
+
   // Describes the disk and the Raft node for kiwi-ctl and the peers. Never waits for the disk.
   identity::NodeView Describe(const raft::Member& self) const;
   // Copies this node's data to the staged file, from which a cluster can be bootstrapped. A fenced

@@ -25,10 +25,10 @@ std::optional<Step> Fetcher::Fetch(Batch& batch, const Request& request) {
 
   const uint64_t bytes = fetch.CountBytes();
   if (bytes > CallFetch::BytesMax()) return batch.Reject(kTooColdError);
-  // A write keeps its values in memory until the store can take them again.
+  // A write turns its cold values into new rows, so it adds data to the disk.
   const bool writes = request.is_exec() ? batch.session().multi.queue.has_write()
                                         : request.command->Is(commands::kWrite);
-  if (writes && keyspace::Tier::Get()->store().failed()) return batch.Reject(kShortOfSpaceError);
+  if (writes && node_.short_of_space()) return batch.Reject(kShortOfSpaceError);
   // Once they are attached, the values count toward the tier's limit instead.
   memory::Reservation room(memory::Use::kReads);
   if (!room.TryResize(bytes)) return batch.Reject(memory::kNoRoomError);

@@ -7,6 +7,7 @@
 
 #include "keyspace/keyspace.h"
 #include "keyspace/tier/tier.h"
+#include "raft/node/node.h"
 #include "request/batch.h"
 
 namespace kiwi::request {
@@ -14,8 +15,9 @@ namespace kiwi::request {
 // The class is thread-safe.
 class Fetcher {
  public:
-  // `keyspace` must outlive every call.
-  explicit Fetcher(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
+  // The arguments must outlive every call.
+  Fetcher(keyspace::Keyspace* keyspace, const raft::Node* node)
+      : keyspace_(*keyspace), node_(*node) {}
 
   // Fetches the values of the request, and of the next ones in its batch. Returns a step if the
   // request must move to a worker, or its values do not fit.
@@ -27,6 +29,7 @@ class Fetcher {
   std::optional<Step> Fetch(Batch& batch, const Request& request);
 
   keyspace::Keyspace& keyspace_;
+  const raft::Node& node_;
 };
 
 }  // namespace kiwi::request

@@ -68,7 +68,7 @@ struct RequestPath {
                   &breaker, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
         access(&keyspace, &node, &reads),
-        fetcher(&keyspace),
+        fetcher(&keyspace, &node),
         scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),

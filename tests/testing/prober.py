@@ -150,7 +150,8 @@ class NodeProber(threading.Thread):
         if "shutting-down" in names:
             serves = None  # The node serves its last clients, but wants no new ones.
         # A full disk leaves a node ready for reads and deletions. A node that does not vote yet holds up a rollout.
-        should_be_ready = False if "not-voting" in names else None if "disk-full" in names else serves
+        is_full = "disk-full" in names or "tier-failed" in names
+        should_be_ready = False if "not-voting" in names else None if is_full else serves
 
         def has(line):
             return line in info.split() if isinstance(info, bytes) else None

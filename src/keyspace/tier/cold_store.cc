@@ -55,6 +55,12 @@ ColdStore::ColdStore(const storage::BackendOptions& options)
 
 Result<std::unique_ptr<ColdStore>> ColdStore::Open(storage::BackendOptions options) {
   KIWI_RETURN_IF_ERROR(ClaimColdDirectory(options.path));
+  // Resuming rewrites the write buffers, so they must fit well into a reserve of an eighth of the
+  // disk (datadir/disk_reserve.h).
+  if (const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(options.path); disk.ok()) {
+    options.write_buffer_bytes =
+        std::min<uint64_t>(options.write_buffer_bytes, disk->total_bytes / 32);
+  }
   std::unique_ptr<ColdStore> store(new ColdStore(options));
   KIWI_ASSIGN_OR_RETURN(store->lock_, storage::DirectoryLock::Take(options.path));
   KIWI_RETURN_IF_ERROR(storage::RemoveAll(store->rows_path_));
@@ -149,13 +155,17 @@ Status ColdStore::FinishWriting() {
   if (buffer == nullptr) return {};
   Status status = Write(*buffer);
   MutexLock lock(mu_);
-  failure_ = status;
-  failed_ = !status.ok();
+  SetFailure(status);
   if (status.ok()) {
     writing_.reset();
     buffered_bytes_ -= buffer->bytes.size();
   }
   return status;
+}
+
+void ColdStore::SetFailure(const Status& status) {
+  failure_ = status;
+  failed_ = !status.ok();
 }
 
 // A stored row is the number of its nonce, followed by the sealed bytes.
@@ -257,7 +267,10 @@ bool ColdStore::reads_are_slow() const { return average_read_ns_ > kSlowReadNs; 
 
 void ColdStore::Maintain() {
   // On a tight disk, the reopened engine compacts only after a flush.
-  if (failed() && backend_->Resume().ok()) (void)backend_->Flush();
+  if (failed() && backend_->Resume().ok() && backend_->Flush().ok()) {
+    MutexLock lock(mu_);
+    if (writing_ == nullptr) SetFailure({});  // Otherwise its write decides.
+  }
   for (bool more = true; more && !thread_.stopping();) {
     more = Flush().ok();
     MutexLock lock(mu_);
@@ -266,15 +279,29 @@ void ColdStore::Maintain() {
   const storage::Stats stats = backend_->GetStats();
   disk_bytes_ = stats.disk_bytes;
   engine_bytes_ = std::max(engine_bytes_min_, stats.memory_bytes);
+  if (!failed()) CompactIfDue(stats);
+}
+
+// An engine compacts only while it is written to, so it would keep the rows of a mass deletion.
+void ColdStore::CompactIfDue(const storage::Stats& stats) {
+  const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(rows_path_);
   {
-    // An engine compacts only while it is written to, so it would keep the rows of a mass deletion.
     MutexLock lock(mu_);
+    const uint64_t kept_bytes = live_bytes_ + freed_bytes_;
+    const bool fits = !disk.ok() || disk->free_bytes > kept_bytes;
+    // On a tight disk, even the rows of a small store are worth a compaction.
+    const bool tight = disk.ok() && disk->free_bytes < 4 * kUncompactedBytesMin;
     const uint64_t tolerated =
-        2 * (live_bytes_ + freed_bytes_) + stats.wal_bytes + kUncompactedBytesMin;
-    if (stats.disk_bytes <= tolerated || !std::exchange(deleted_since_compaction_, false)) return;
+        2 * kept_bytes + (tight ? 0 : stats.wal_bytes + kUncompactedBytesMin);
+    if (stats.disk_bytes <= tolerated) return;
+    if (!std::exchange(deleted_since_compaction_, false) && !(compaction_failed_ && fits)) return;
   }
-  if (const Status status = backend_->Compact(); !status.ok())
-    KIWI_LOG(kWarn, "cannot compact the cold store error=\"{}\"", status.ToString());
+  const Status status = backend_->Compact();
+  compaction_failed_ = !status.ok();
+  if (status.ok()) return;
+  KIWI_LOG(kWarn, "cannot compact the cold store error=\"{}\"", status.ToString());
+  MutexLock lock(mu_);
+  SetFailure(status);
 }
 
 }  // namespace kiwi::keyspace

@@ -65,6 +65,7 @@ class ColdStore {
 
   bool failed() const { return failed_.load(std::memory_order_relaxed); }
   Status failure() const KIWI_EXCLUDES(mu_);
+  bool out_of_space() const { return failed() && failure().code() == StatusCode::kNoSpace; }
   // Returns true if somebody has removed the files, so that the store can never resume.
   bool HasVanished() const;
   // Returns true if recent reads have waited for the device, so that parallel ones pay off.
@@ -94,10 +95,12 @@ class ColdStore {
   Status Write(const Buffer& buffer) KIWI_REQUIRES(flush_mu_);
   // Writes writing_, if there is one.
   Status FinishWriting() KIWI_REQUIRES(flush_mu_) KIWI_EXCLUDES(mu_);
+  void SetFailure(const Status& status) KIWI_REQUIRES(mu_);
   void ApproveDeletions() KIWI_REQUIRES(mu_);
   Status Unseal(RowId id, std::string_view stored, std::string* row) KIWI_EXCLUDES(mu_);
   // Resumes after a failure, writes the deletions, and compacts. Runs once a second on thread_.
   void Maintain() KIWI_EXCLUDES(flush_mu_, mu_);
+  void CompactIfDue(const storage::Stats& stats) KIWI_EXCLUDES(mu_);
 
   const std::string rows_path_;
   const uint64_t engine_bytes_min_;
@@ -129,6 +132,7 @@ class ColdStore {
   std::atomic<uint64_t> engine_bytes_;
   std::atomic<uint64_t> live_rows_{0};
   std::atomic<uint64_t> disk_bytes_{0};
+  bool compaction_failed_ = false;  // Used only by thread_.
   runtime::Service thread_{"kiwi-cold"};
 };
 

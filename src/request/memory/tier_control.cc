@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/memory_usage.h"
 #include "base/numbers.h"
+#include "datadir/disk_reserve.h"
 #include "keyspace/tier/spiller.h"
 #include "request/apply_watch.h"
 #include "request/engine.h"
@@ -23,9 +24,10 @@ namespace {
 constexpr health::Kind kTierFull = {"tier-full", health::Severity::kDegraded, health::kNoEffect,
                                     "delete keys, or restart with a higher storage.tier-memory"};
 // The node stays ready, so that clients can still read and delete keys.
-constexpr health::Kind kTierFailed = {
-    "tier-failed", health::Severity::kUnavailable, health::kNoEffect,
-    "repair or enlarge the disk of storage.tier-dir, and the node continues by itself"};
+constexpr health::Kind kTierFailed = {"tier-failed", health::Severity::kUnavailable,
+                                      health::kNoEffect,
+                                      "repair or enlarge the disk of storage.tier-dir, or delete "
+                                      "keys, and the node continues by itself"};
 
 constexpr int64_t kRestartIntervalNsMin = 600'000 * kNsPerMs;
 
@@ -133,6 +135,9 @@ TierControl::TierControl(request::Engine* engine, Pressure* pressure)
 
 Status TierControl::Start() {
   if (tier_ == nullptr) return {};
+  if (const storage::BackendOptions& store = tier_->options().store;
+      !engine_.ReservesForColdStore())
+    reserve_.emplace(store.path, datadir::ReserveBytes(store.path, store.write_buffer_bytes));
   KIWI_RETURN_IF_ERROR(watchdog_thread_.Start(1s, [this] { WatchReads(); }));
   return spiller_thread_.Start(10ms, [this] { Tick(); });
 }
@@ -153,9 +158,16 @@ void TierControl::Tick() {
   const uint64_t floor = spiller.floor_bytes();
   const uint64_t data = engine_.keyspace().charged_bytes();
   pressure_.SetTierCapacity(floor <= target ? 0 : data - std::min(data / 2, floor - target));
-  engine_.node().set_cold_store_failed(store.failed());
+  engine_.node().set_cold_store_failed(!KeepReserve() || store.failed());
   if (store.failed() && store.HasVanished())
     tier_->Abandon({StatusCode::kNotFound, "the files of the cold store have been removed"});
+}
+
+bool TierControl::KeepReserve() {
+  if (!reserve_) return true;
+  if (!tier_->store().out_of_space()) return reserve_->Take();
+  reserve_->Release();
+  return false;
 }
 
 void TierControl::WatchReads() {
@@ -166,8 +178,10 @@ void TierControl::WatchReads() {
 
 void TierControl::CheckConditions(bool evicts, health::ConditionList& out) const {
   const Status failure = tier_ != nullptr ? tier_->store().failure() : Status();
-  out.Check(kTierFailed,
-            failure.ok() ? "" : "the cold store cannot be written: " + failure.ToString());
+  out.Check(kTierFailed, !failure.ok() ? "the cold store cannot be written: " + failure.ToString()
+                         : engine_.node().cold_store_failed()
+                             ? "the disk of the cold store is almost out of space"
+                             : "");
   const bool full = pressure_.tier_capacity() != 0 && !evicts;
   out.Check(kTierFull,
             !full ? ""

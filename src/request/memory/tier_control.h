@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -17,6 +18,7 @@
 #include "datadir/options.h"
 #include "keyspace/tier/tier.h"
 #include "request/memory/pressure.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
 class Engine;
@@ -52,11 +54,15 @@ class TierControl {
 
  private:
   void Tick();
+  // Releases reserve_ if the store needs it, or else takes it. Returns false while it is missing.
+  bool KeepReserve();
   void WatchReads();
 
   keyspace::Tier* const tier_ = keyspace::Tier::Get();
   request::Engine& engine_;
   Pressure& pressure_;
+  // For a cold store that cannot share the log's reserve. Used only by spiller_thread_.
+  std::optional<storage::ReservedSpace> reserve_;
   runtime::Service spiller_thread_;
   runtime::Service watchdog_thread_;  // Any other thread may be the one that hangs.
 };

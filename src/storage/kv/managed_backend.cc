@@ -84,7 +84,9 @@ Status ManagedBackend::OpenEngine() {
     KIWI_RETURN_IF_ERROR(files.SyncAll());
     overlay_ = std::make_unique<FaultInjectionFs>();
     overlay_->faults().LieAboutAllSyncs(true);
-    if (!DiskFiles(options_.path, overlay_.get()).Size("CURRENT").ok()) return writable;
+    // The cold store is new at every start, and a start must not need space.
+    const bool exists = DiskFiles(options_.path, overlay_.get()).Size("CURRENT").ok();
+    if (!exists && options_.profile != Profile::kCold) return writable;
     BackendOptions in_memory = options_;
     in_memory.fault_fs = overlay_.get();
     opened = kind_.open(in_memory, &views_);

@@ -13,7 +13,7 @@ from testing.ctl import ctl, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
 from testing.resp import as_dict, error_of
-from testing.server import REPORT_UNKNOWN
+from testing.server import REPORT_UNKNOWN, Server
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.suites import slow_except
 from testing.wait import join_all, wait_until
@@ -96,6 +96,8 @@ def test_checkpoints_resume_when_space_returns(tmp_path):
     """
     options = {"raft.log-dir": tmp_path / "log", "raft.checkpoint-bytes": "1mb", "raft.log-max-bytes": "8mb",
                "raft.log-write-buffer-bytes": "1mb"}
+    if Server.cold_args:  # Otherwise the cold store would fail before the first checkpoint.
+        options["storage.tier-dir"] = tmp_path / "cold"
     server = lone_node(options)
     with server.client() as client:
         def write(count, kind):
