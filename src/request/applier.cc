@@ -183,6 +183,24 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   return status;
 }
 
+void Applier::FetchAhead(FunctionRef<const raft::Entry*()> next) {
+  constexpr size_t kRecordsMax = 4096;  // The first entry waits while they are decoded.
+  if (tier_ == nullptr || tier_->store().live_rows() == 0) return;
+  CallFetch fetch(keyspace_, MayBlock::kYes);
+  size_t count = 0;
+  const auto has_room = [&] { return count < kRecordsMax && !fetch.full(); };
+  while (has_room()) {
+    const raft::Entry* const entry = next();
+    if (entry == nullptr) break;
+    std::string_view records = entry->bytes();
+    raft::Envelope envelope;
+    if (entry->type != raft::EntryType::kNormal || !raft::ReadEnvelope(&records, &envelope).ok())
+      continue;
+    for (ahead_ = {}; has_room() && ahead_.Next(&records); ++count) fetch.AddRecord(ahead_);
+  }
+  fetch.Run();
+}
+
 Status Applier::AwaitTier() {
   KeepWithinTier();
   if (!tier_->store().failed()) return {};

@@ -136,6 +136,7 @@ class Applier final : public raft::StateMachine {
 
   Status Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                MayBlock may_block) override;
+  void FetchAhead(FunctionRef<const raft::Entry*()> next) override;
   Status StoreMark(const raft::MarkRule& rule) override { return watch_.Store(rule); }
   raft::RecordSummary Summarize(const raft::Entry& entry, uint64_t record) const override;
   void SkipPoison(const raft::PoisonSkip& skip) override;
@@ -276,7 +277,7 @@ class Applier final : public raft::StateMachine {
   commands::Bans bans_;
   UserDigest last_digest_;
   raft::RecordReader reader_;
-  raft::RecordReader ahead_;  // For LookAhead.
+  raft::RecordReader ahead_;  // For LookAhead and FetchAhead.
   std::string discarded_replies_;
   commands::DeferredReply unread_ = commands::DeferredReply::Unread();
 };

@@ -48,6 +48,17 @@ void CallFetch::AddQueue(const QueuedCommands& queue, int db) {
   }
 }
 
+void CallFetch::AddRecord(const raft::RecordReader& record) {
+  const auto add = [this](const raft::CommandRecord& call) {
+    AddCall(commands::CommandTable::Get().Find(call.args), call.args,
+            static_cast<int64_t>(call.db));
+  };
+  if (record.kind() == raft::RecordKind::kCommand) return add(record.command());
+  if (record.kind() != raft::RecordKind::kTransaction) return;
+  const raft::TransactionRecord& transaction = record.transaction();
+  for (size_t i = 0; i < transaction.command_count; ++i) add(transaction.commands[i]);
+}
+
 bool CallFetch::full() const {
   constexpr uint64_t kFetchedAheadBytesMax = 16 << 20;
   return fetch_.bytes() >= std::min(kFetchedAheadBytesMax, BytesMax() / 4);
@@ -74,20 +85,13 @@ Lookahead::Lookahead(keyspace::Keyspace* keyspace, MayBlock may_block)
 }
 
 void Lookahead::AddRecord(const raft::RecordReader& record) {
-  const auto fetch = [this](const raft::CommandRecord& call) {
-    fetch_->AddCall(commands::CommandTable::Get().Find(call.args), call.args,
-                    static_cast<int64_t>(call.db));
-  };
-  if (record.kind() == raft::RecordKind::kCommand) {
-    const raft::CommandRecord& call = record.command();
-    if (fetch_) return fetch(call);
-    // Nearly all writes have their first key in args[1]. Prefetching a non-key is harmless.
-    if (call.args.size() >= 2 && commands::HasDatabase(keyspace_, call.db))
-      prefetch_.Add(static_cast<int>(call.db), call.args[1]);
-  } else if (fetch_ && record.kind() == raft::RecordKind::kTransaction) {
-    const raft::TransactionRecord& transaction = record.transaction();
-    for (size_t i = 0; i < transaction.command_count; ++i) fetch(transaction.commands[i]);
-  }
+  if (fetch_) [[unlikely]]
+    return fetch_->AddRecord(record);
+  if (record.kind() != raft::RecordKind::kCommand) return;
+  const raft::CommandRecord& call = record.command();
+  // Nearly all writes have their first key in args[1]. Prefetching a non-key is harmless.
+  if (call.args.size() >= 2 && commands::HasDatabase(keyspace_, call.db))
+    prefetch_.Add(static_cast<int>(call.db), call.args[1]);
 }
 
 void Lookahead::AddCall(const commands::Command& command, commands::Args args, int db,

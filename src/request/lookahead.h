@@ -30,6 +30,7 @@ class CallFetch {
   // `command` may be null, and the call malformed.
   void AddCall(const commands::Command* command, commands::Args args, int64_t db);
   void AddQueue(const QueuedCommands& queue, int db);
+  void AddRecord(const raft::RecordReader& record);
   // Returns true once further calls should wait for the next fetch.
   bool full() const;
   // Returns true if the calls may have to wait for the disk.

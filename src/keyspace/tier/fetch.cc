@@ -41,11 +41,17 @@ void Fetch::RemoveRepeats() {
 }
 
 void Fetch::Run(uint64_t bytes_max) {
-  constexpr size_t kThreadsMax = 8;
+  // Threads are started one by one, so a large fetch gives each of them several reads.
+  constexpr size_t kReadsPerThread = 4;
+  constexpr size_t kThreadsMin = 8;
+  constexpr size_t kThreadsMax = 32;
   RemoveRepeats();
   for (; bytes_ > bytes_max; wanted_.pop_back()) bytes_ -= wanted_.back().bytes;
   (void)keyspace_.spiller().Relieve(bytes_);
-  const size_t threads = Tier::Get()->store().reads_are_slow() ? kThreadsMax : 1;
+  const size_t threads =
+      Tier::Get()->store().reads_are_slow()
+          ? std::clamp(wanted_.size() / kReadsPerThread, kThreadsMin, kThreadsMax)
+          : 1;
   (void)RunInParallel("kiwi-fetch", std::min(threads, wanted_.size()), wanted_.size(),
                       [this](size_t i) {
                         Load(wanted_[i]);

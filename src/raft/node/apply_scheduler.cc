@@ -166,6 +166,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
   const uint64_t start = Ticks::Now();
   const ReplayTimer timer(start);
   if (status.ok()) {
+    if (may_block == MayBlock::kYes) FetchAhead();
     // An entry without a timestamp leaves the clock unchanged.
     if (envelope.time != EntryTime()) parts_.entry_clock->Observe(envelope.time);
     if (!envelope.traces.empty() && !mid_entry_) [[unlikely]]
@@ -191,6 +192,20 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
     LocalEntrySpans().OnApplied(entry.index, entry.term);
   }
   return true;
+}
+
+// The queue grows while a fetch waits for the disk, so the further a node is behind, the more
+// values it reads in parallel.
+void ApplyScheduler::FetchAhead() {
+  if (applying_.size() < 2 || applying_.front().entry.index <= fetched_index_) return;
+  auto next = applying_.cbegin();
+  const auto end = applying_.cend();
+  LogIndex& fetched_index = fetched_index_;  // The analysis of locks cannot see into the lambda.
+  parts_.machine->FetchAhead([&]() -> const Entry* {
+    if (next == end || next->stage != nullptr) return nullptr;
+    fetched_index = next->entry.index;
+    return &(next++)->entry;
+  });
 }
 
 void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) {

@@ -83,6 +83,8 @@ class ApplyScheduler {
   bool ApplyOne(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool ApplyCommands(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool MaybeBeginCheckpoint(MayBlock may_block) KIWI_REQUIRES(mu_);
+  // Offers the queued entries to StateMachine::FetchAhead, unless it has seen the first one.
+  void FetchAhead() KIWI_REQUIRES(mu_);
   void InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) KIWI_REQUIRES(mu_);
   // Returns true if the next entry lies beyond the limit of StopAfter.
   bool Stopped() const KIWI_REQUIRES(mu_);
@@ -111,6 +113,7 @@ class ApplyScheduler {
   // True if a net loop has stopped partway through applying_.front(), because it would have
   // blocked.
   bool mid_entry_ KIWI_GUARDED_BY(mu_) = false;
+  LogIndex fetched_index_ KIWI_GUARDED_BY(mu_) = 0;  // The last entry that FetchAhead has taken.
   PoisonTracker tracker_ KIWI_GUARDED_BY(mu_);
   bool mark_stored_ KIWI_GUARDED_BY(mu_) = false;
   CheckpointScheduler::Growth since_checkpoint_ KIWI_GUARDED_BY(mu_);

@@ -121,6 +121,11 @@ class StateMachine {
   virtual Status Apply(const Entry& entry, std::span<Proposal* const> local,
                        MayBlock may_block) = 0;
 
+  // Loads from disk, in parallel, what the next entries will need. `next` returns these entries in
+  // order, and then null; the state machine takes as many as it wants. This is only a hint, which
+  // Apply does not rely on. Serialised with Apply, and may block.
+  virtual void FetchAhead(FunctionRef<const Entry*()> /*next*/) {}
+
   // Checks whether a forwarded record may enter the log at the cluster's `feature_level`. The rules
   // are the same as for this node's own clients, so that Apply can execute every record. Runs on
   // a net loop of the leader, and must not block.

@@ -5,7 +5,9 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
+#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -15,6 +17,8 @@
 #include "base/fault/index_faults.h"
 #include "base/fault/poison.h"
 #include "base/memory_account.h"
+#include "keyspace/tier/fetch.h"
+#include "keyspace/tier/tier.h"
 #include "search/index/document.h"
 #include "search/index/segment.h"
 #include "search/index/stop_check.h"
@@ -53,6 +57,21 @@ keyspace::Db StoredKeys(keyspace::Keyspace& keyspace) { return {keyspace, 0, {}}
 // Returns the size at which a batch ends. Building a segment can take fifty times as much.
 size_t BatchBytes(size_t bytes_max) {
   return std::clamp<size_t>(memory::Account::OfProcess().Available() / 64, 1, bytes_max);
+}
+
+bool HasColdValues() {
+  keyspace::Tier* const tier = keyspace::Tier::Get();
+  return tier != nullptr && tier->store().live_rows() != 0 &&
+         tier->options().mode != keyspace::SpillMode::kAllUnfetched;
+}
+
+// Loads the cold values of the first keys, so that copying them does not wait for the disk under a
+// stripe lock.
+void FetchDocuments(keyspace::Keyspace& keyspace, std::span<const std::string> keys,
+                    size_t bytes_max) {
+  keyspace::Fetch fetch(&keyspace, MayBlock::kYes);
+  for (size_t i = 0; i < keys.size() && fetch.bytes() < bytes_max; ++i) fetch.Add(0, keys[i]);
+  if (!fetch.empty()) fetch.Run(fetch.bytes());
 }
 
 bool IsUrgent(const Backlog& backlog) {
@@ -226,6 +245,7 @@ void Indexer::IndexChanged(Batch& batch) {
   size_t read = 0;
   size_t bytes = 0;
   const size_t bytes_max = BatchBytes(kBacklogDocumentBytesMax);
+  if (HasColdValues()) FetchDocuments(keyspace_, batch.work.keys, bytes_max);
   for (; read < batch.work.keys.size() && bytes < bytes_max; ++read) {
     const std::string& key = batch.work.keys[read];
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(KeySlot(key)),
@@ -238,6 +258,33 @@ void Indexer::IndexChanged(Batch& batch) {
   Publish(batch);
 }
 
+ScanPosition Indexer::FetchForScan(ScanPosition at, const Batches& batches, size_t steps_max,
+                                   size_t bytes_max) {
+  std::vector<std::string> keys;
+  size_t bytes = 0;
+  size_t steps = 0;
+  const auto visit = [&](const keyspace::Object& object) {
+    ++steps;
+    bool covered = false;
+    catalog_.ForEachCovering(object.key(), [&](Index& index) {
+      covered |= batches.contains(&index) && IsCovered(*index.schema(), object);
+    });
+    if (!covered) return;
+    keys.emplace_back(object.key());
+    bytes += object.memory_bytes();
+  };
+  for (; !at.ended() && steps < steps_max && bytes < bytes_max && keys.size() < kBatchDocuments;
+       ++steps) {
+    const auto slot = static_cast<uint16_t>(at.slot);
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
+                                    keyspace::LockMode::kShared);
+    at.cursor = StoredKeys(keyspace_).Scan(at.cursor, kKeysPerHold, visit, slot);
+    if (at.cursor == 0) ++at.slot;
+  }
+  FetchDocuments(keyspace_, keys, 2 * bytes_max);  // The last step may have exceeded the limit.
+  return at;
+}
+
 void Indexer::Scan(ScanPosition at, Batches& batches) {
   // Indexes that share the keys need more of them, or else their segments would be tiny.
   const size_t steps_max = kBatchScanSteps * std::min<size_t>(batches.size(), 8);
@@ -245,7 +292,10 @@ void Indexer::Scan(ScanPosition at, Batches& batches) {
   const size_t bytes_max = BatchBytes(kBatchBytes);
   bool full = false;
   std::set<Index*> overflowed;
-  for (size_t steps = 0; !at.ended() && steps < steps_max && !full; ++steps) {
+  const std::optional<ScanPosition> end =
+      HasColdValues() ? std::optional(FetchForScan(at, batches, steps_max, bytes_max))
+                      : std::nullopt;
+  for (size_t steps = 0; !at.ended() && at != end && steps < steps_max && !full; ++steps) {
     const auto slot = static_cast<uint16_t>(at.slot);
     const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::OfSlot(slot),
                                     keyspace::LockMode::kShared);

@@ -59,6 +59,9 @@ class Indexer {
   runtime::Duration Round() KIWI_EXCLUDES(mu_);
   // Indexes as many of the batch's queued keys as fit into it.
   void IndexChanged(Batch& batch) KIWI_EXCLUDES(mu_);
+  // Fetches the cold documents of one batch from `at` on, and returns the position after them.
+  ScanPosition FetchForScan(ScanPosition at, const Batches& batches, size_t steps_max,
+                            size_t bytes_max);
   // Continues the builds that have come to `at`.
   void Scan(ScanPosition at, Batches& batches) KIWI_EXCLUDES(mu_);
   // Adds the batch's documents to its index, or queues their keys if memory is short.

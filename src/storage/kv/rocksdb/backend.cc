@@ -28,6 +28,9 @@ namespace kiwi::storage {
 namespace {
 
 constexpr int kBackgroundJobs = 2;  // Concurrent flushes and compactions.
+// The cold store has small blocks for its point reads. Without readahead, compactions and scans
+// would wait for the disk once for each of them, and writes would stall behind the compactions.
+constexpr size_t kColdReadaheadBytes = 256 << 10;
 
 // Returns the path of the first table in the directory that cannot be opened or fails its checksum,
 // or an empty string. Reads every table, so call it only after an error.
@@ -159,13 +162,15 @@ rocksdb::ReadOptions NativeRead(const ReadOptions& options) {
 
 class RocksIterator final : public Iterator {
  public:
-  RocksIterator(rocksdb::DB* db, const ReadOptions& options, std::atomic<int>* views)
+  RocksIterator(rocksdb::DB* db, const ReadOptions& options, size_t readahead_bytes,
+                std::atomic<int>* views)
       : view_(views),
         lower_(options.lower),
         upper_(options.upper),
         lower_slice_(lower_),
         upper_slice_(upper_) {
     rocksdb::ReadOptions native = NativeRead(options);
+    native.readahead_size = readahead_bytes;
     if (!lower_.empty()) native.iterate_lower_bound = &lower_slice_;
     if (!upper_.empty()) native.iterate_upper_bound = &upper_slice_;
     it_.reset(db->NewIterator(native));
@@ -225,7 +230,7 @@ class RocksEngine final : public DiskEngine {
     return FromRocks(db_->Get(NativeRead(options), ToRocksSlice(key), value));
   }
   std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const override {
-    return std::make_unique<RocksIterator>(db_.get(), options, views_);
+    return std::make_unique<RocksIterator>(db_.get(), options, readahead_bytes_, views_);
   }
   std::unique_ptr<const Snapshot> GetSnapshot() const override {
     return std::make_unique<RocksSnapshot>(db_.get(), views_);
@@ -252,6 +257,7 @@ class RocksEngine final : public DiskEngine {
   std::shared_ptr<WalOrder> wals_;
   std::unique_ptr<rocksdb::DB> db_;
   std::atomic<int>* views_;
+  const size_t readahead_bytes_ = db_->GetDBOptions().compaction_readahead_size;  // 0: adaptive.
 };
 
 rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env) {
@@ -292,6 +298,11 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
     native.allow_concurrent_memtable_write = false;
     // Start the writeback early, because a container counts dirty pages toward its limit.
     native.bytes_per_sync = 1 << 20;
+    native.compaction_readahead_size = kColdReadaheadBytes;
+    // The applier waits for these writes. Many level-0 files cost a read little, because few of
+    // them overlap.
+    native.level0_slowdown_writes_trigger = 64;
+    native.level0_stop_writes_trigger = 128;
     table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(kBloomBitsPerKey));
   } else {
     // There is only one writer, so concurrent inserts would only add overhead.
