@@ -450,7 +450,8 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   // Check that the node can do the work now.
   if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
     // Do not reject yet if the pass has pending writes: applying them may free memory.
-    return batch.has_pending_writes() ? Step::kEndPass : batch.Reject(kOutOfMemoryError);
+    if (batch.has_pending_writes()) return Step::kEndPass;
+    return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));
   }
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;

@@ -1,5 +1,7 @@
 #include "request/applier.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <chrono>
 #include <optional>
@@ -217,6 +219,18 @@ void Applier::KeepWithinTier() {
   keyspace::Spiller& spiller = keyspace_->spiller();
   spiller_falls_behind_ = spiller.Exceeds(tier_->options().memory_bytes);
   if (spiller_falls_behind_ && may_block_ == MayBlock::kYes) (void)spiller.Relieve();
+}
+
+void Applier::ExitUnlessReplayFits() {
+  constexpr uint64_t kBytesPerCheck = 256 << 10;  // A check costs a tenth of a small write.
+  const uint64_t checks = memory::BytesAllocatedByThread() / kBytesPerCheck;
+  if (std::exchange(replay_checks_, checks) == checks) return;
+  const Status status = keyspace_->spiller().Relieve();
+  if (status.ok()) return;
+  KIWI_LOG(kError, "cannot replay the log index={} error=\"{}\"", progress_.index,
+           status.message());
+  FlushLog();
+  _exit(1);
 }
 
 // A write was admitted when the memory of earlier ones had gone back to the kernel. A replay lacks
@@ -618,6 +632,8 @@ void Applier::EndRecord(raft::Proposal* cause) {
   if (tier_ != nullptr) [[unlikely]]
     KeepWithinTier();
   defrag_.AfterRecord(may_block_);
+  if (progress_.index <= replay_end_ && tier_ == nullptr) [[unlikely]]
+    ExitUnlessReplayFits();
   if (may_block_ == MayBlock::kNo) return;
   checkpointer_->GiveWay();
   keyspace::DocumentListener* const indexes = keyspace_->document_listener();

@@ -123,6 +123,9 @@ class Applier final : public raft::StateMachine {
     node_id_ = self;
     forwarded_ = forwarded;
   }
+  // Makes the process exit with a message if the entries up to `last`, which the node replays at
+  // its start, do not fit into its memory without a tier.
+  void SetReplayEnd(raft::LogIndex last) { replay_end_ = last; }
   // Skips the record at `position` and the rest of its entry. Only an offline replay may use this,
   // because a node would diverge from its peers.
   void StopAt(raft::RecordPosition position) { stop_ = position; }
@@ -217,6 +220,7 @@ class Applier final : public raft::StateMachine {
   bool ApplyOwn(raft::Proposal* proposal);
   bool ApplyInternal(InternalWrite& write);
   void KeepWithinTier();
+  void ExitUnlessReplayFits();
   const keyspace::Metadata& metadata() const { return keyspace_->metadata(); }
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   Status Replay(std::string_view records);
@@ -260,6 +264,7 @@ class Applier final : public raft::StateMachine {
   raft::NodeId node_id_ = raft::kNoNode;
   raft::ForwardedProposals* forwarded_ = nullptr;
   raft::RecordPosition stop_;
+  raft::LogIndex replay_end_ = 0;
   mutable Mutex bans_mu_;
   keyspace::Metadata::Text published_bans_ KIWI_GUARDED_BY(bans_mu_);
   ApplyWatch watch_;
@@ -272,6 +277,7 @@ class Applier final : public raft::StateMachine {
   EventAppender events_{keyspace_};
   std::map<raft::RecordPosition, raft::PoisonSkip> poison_skips_;
   uint64_t data_bytes_at_purge_ = 0;
+  uint64_t replay_checks_ = 0;   // See ExitUnlessReplayFits.
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
   keyspace::Metadata::Text bans_text_;  // A copy of published_bans_ that needs no lock.
   commands::Bans bans_;

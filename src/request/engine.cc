@@ -134,6 +134,7 @@ void Engine::CreateNode(const datadir::DataDirOptions& options, datadir::LoadedS
   });
   applier_->SetForwarded(node.core.id, &node_->proposer());
   if (!disk_->log_on_disk()) return;
+  applier_->SetReplayEnd(log->LastIndex());
   // The disk must keep enough space for the next checkpoint, and for the log's growth until then.
   node_->persister().SetRoomCheck([this] {
     const Result<storage::DiskSpace> space = storage::DiskSpaceOf(disk_->log_path());

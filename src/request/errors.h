@@ -3,6 +3,7 @@
 
 #include <string_view>
 
+#include "commands/core/memory_limit.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/proposal.h"
 
@@ -31,9 +32,6 @@ inline constexpr std::string_view kNoRedirectTargetError =
 
 inline constexpr std::string_view kFewReplicasError =
     "NOREPLICAS Not enough good replicas to write.";
-
-inline constexpr std::string_view kOutOfMemoryError =
-    "OOM command not allowed when used memory > 'maxmemory'.";
 
 // These errors use the code LOADING, which Redis sends during startup, because client libraries
 // retry after it. Only cluster clients would handle CLUSTERDOWN.
@@ -83,7 +81,7 @@ constexpr std::string_view ProposalErrorText(raft::ProposalError error) {
     case raft::ProposalError::kTooLarge:
       return kTooLargeError;
     case raft::ProposalError::kOutOfMemory:
-      return kOutOfMemoryError;
+      return commands::OutOfMemoryError(commands::MemoryLimit::kMaxmemory);
   }
   return "ERR";
 }

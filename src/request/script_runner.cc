@@ -13,9 +13,9 @@
 #include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/script_host.h"
+#include "keyspace/feature_level.h"
 #include "raft/node/node.h"
 #include "request/admission.h"
-#include "request/errors.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
 
@@ -139,7 +139,7 @@ std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
   if (!DeclaresWrites(target)) return std::nullopt;
   if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
   if (out_of_memory && (target.flags & lua::kAllowOom) == 0) {
-    return batch.Reject(kOutOfMemoryError);
+    return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));
   }
   return std::nullopt;
 }
@@ -216,7 +216,11 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
 
 ScriptAdmission ScriptRunner::AdmissionOf(const Batch& batch, const Request& request,
                                           bool out_of_memory) const {
+  // A script can store the error's text, so all members must know the limit.
+  const bool names_limit = out_of_memory && node_->feature_level() >= keyspace::kLevelOfVersion13;
   return {.out_of_memory = out_of_memory,
+          .limit = names_limit ? memory_->LimitReached(batch, request)
+                               : commands::MemoryLimit::kMaxmemory,
           .cluster_mode = admission_->cluster_enabled(),
           .allow_all = commands::ScriptHost::AllowsAll(),
           .write_error = admission_->WriteError(batch.session(), request),
@@ -349,7 +353,7 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec, boo
     // Reject the whole transaction now. If this script ran out of memory after an earlier write,
     // the transaction would be left half done.
     if (out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
-      return batch.Reject(kOutOfMemoryError);
+      return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, exec)));
     }
     std::string receivers;
     if (const auto step = CountReceivers(batch, exec, args, target, calls, &receivers)) return step;

@@ -208,10 +208,9 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kThreadsStalled, If(out.found().Find(health::kUnready) == nullptr, stalled),
             {.after_ms = 500});
   if (const std::string quota = parts_.path.memory.databases().Describe(); !quota.empty()) {
-    out.Check(
-        kMaxmemory, quota,
-        {.remedy =
-             "consume or delete its keys, or raise maxmemory or maxmemory-protected-percent"});
+    out.Check(kMaxmemory, quota,
+              {.remedy = "consume or delete its keys, or raise maxmemory-protected-percent, or "
+                         "else maxmemory or storage.tier-memory"});
   } else {
     out.Check(kMaxmemory, DescribeMemory());
   }

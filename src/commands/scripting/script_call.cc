@@ -46,6 +46,7 @@ enum LoggedFlag : uint8_t {
   kLoggedRenames = 8,
   kLoggedAllowAll = 16,
   kLoggedHeadroom = 32,
+  kLoggedTierMemory = 64,  // From feature level 4 on.
 };
 
 struct LoggedName {
@@ -64,12 +65,14 @@ std::string EncodeLoggedName(const LoggedName& name) {
   const ScriptAdmission& admission = name.admission;
   std::string out;
   PutFixed(&out, name.kind);
-  PutFixed(&out, static_cast<uint8_t>((admission.out_of_memory ? kLoggedOutOfMemory : 0) |
-                                      (admission.cluster_mode ? kLoggedClusterMode : 0) |
-                                      (admission.allow_all ? kLoggedAllowAll : 0) |
-                                      (admission.headroom ? kLoggedHeadroom : 0) |
-                                      (name.user ? kLoggedRestricted : 0) |
-                                      (admission.renames.empty() ? 0 : kLoggedRenames)));
+  PutFixed(
+      &out,
+      static_cast<uint8_t>(
+          (admission.out_of_memory ? kLoggedOutOfMemory : 0) |
+          (admission.limit == MemoryLimit::kTierMemory ? kLoggedTierMemory : 0) |
+          (admission.cluster_mode ? kLoggedClusterMode : 0) |
+          (admission.allow_all ? kLoggedAllowAll : 0) | (admission.headroom ? kLoggedHeadroom : 0) |
+          (name.user ? kLoggedRestricted : 0) | (admission.renames.empty() ? 0 : kLoggedRenames)));
   PutLengthPrefixed(&out, admission.write_error);
   PutLengthPrefixed(&out, admission.receivers);
   PutLengthPrefixed(&out, name.user.value_or(""));
@@ -99,6 +102,7 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
     }
   }
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
+  if ((flags & kLoggedTierMemory) != 0) admission.limit = MemoryLimit::kTierMemory;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
   admission.allow_all = (flags & kLoggedAllowAll) != 0;
   if ((flags & kLoggedRestricted) != 0) name->user = user;

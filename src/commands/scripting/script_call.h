@@ -20,6 +20,7 @@
 
 #include "commands/acl/users.h"
 #include "commands/core/command.h"
+#include "commands/core/memory_limit.h"
 #include "commands/scripting/headroom.h"
 #include "keyspace/scripts.h"
 
@@ -53,7 +54,8 @@ struct ScriptAdmission {
   // If true, commands that may use more memory (kDenyOom) fail, unless the script has already
   // written.
   bool out_of_memory = false;
-  bool cluster_mode = false;     // The rules of cluster_mode.h apply.
+  MemoryLimit limit = MemoryLimit::kMaxmemory;  // The limit that their error names.
+  bool cluster_mode = false;                    // The rules of cluster_mode.h apply.
   bool allow_all = false;        // Allows kNoScript commands (DEBUG SET-DISABLE-DENY-SCRIPTS).
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.

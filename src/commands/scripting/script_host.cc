@@ -135,7 +135,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   // which cannot be undone.
   if (admission.out_of_memory && command.Is(kDenyOom) && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
-    return "OOM command not allowed when used memory > 'maxmemory'.";
+    return std::string(OutOfMemoryError(admission.limit));
   }
   if (!ServesKeys(ctx_.keyspace, command, args)) return std::string(kNonLocalKey);
   if (admission.cluster_mode) {

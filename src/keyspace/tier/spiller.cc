@@ -7,6 +7,9 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/memory_usage.h"
+#include "base/metrics/report.h"
+#include "base/process.h"
 #include "keyspace/body.h"
 #include "keyspace/impl.h"
 #include "keyspace/tier/stub.h"
@@ -74,6 +77,13 @@ uint64_t Spiller::unspillable_bytes() const {
   return bytes;
 }
 
+uint64_t Spiller::protected_bytes() const {
+  uint64_t bytes = 0;
+  for (const Cursor& cursor : cursors_)
+    bytes += std::min(cursor.protected_bytes.load(), cursor.unspillable_bytes.load());
+  return bytes;
+}
+
 uint64_t Spiller::floor_bytes() const {
   return unspillable_bytes() + keyspace_.index_bytes() + Tier::Get()->store().memory_bytes();
 }
@@ -101,7 +111,7 @@ bool Spiller::Exceeds(uint64_t target_bytes) const {
 
 Status Spiller::Relieve(uint64_t added_bytes, StripeSet held) {
   Tier* const tier = Tier::Get();
-  if (tier == nullptr) return {};
+  if (tier == nullptr) return CheckFitsWithoutTier();
   const uint64_t limit = tier->options().memory_bytes;
   const uint64_t target = limit - std::min(added_bytes, limit / 2);
   if (Exceeds(target)) tier->options().await_disk([&] { SpillTo(target, held); });
@@ -112,6 +122,25 @@ Status Spiller::Relieve(uint64_t added_bytes, StripeSet held) {
   return {failure.code() == StatusCode::kNoSpace ? StatusCode::kNoSpace : StatusCode::kIo,
           "the data exceed storage.tier-memory, and the cold store cannot be written: " +
               std::string(failure.message())};
+}
+
+// A node without a tier stops growing well below this share, so its own data always pass.
+Status Spiller::CheckFitsWithoutTier() {
+  constexpr uint64_t kFatalPercent = 97;
+  static const uint64_t limit = memory::LimitBytes();
+  const uint64_t bytes = keyspace_.memory_bytes();
+  if (bytes < limit / 2 || bytes / (limit / 512) == checked_bytes_ / (limit / 512)) return {};
+  const auto fits = [] { return memory::PrivateBytes() < limit / 100 * kFatalPercent; };
+  if (!fits()) {
+    ReleaseFreeMemory();
+    if (!fits()) {
+      return {StatusCode::kConfig,
+              "the data do not fit into the memory limit of " + metrics::HumanBytes(limit) +
+                  "; set tier-memory, so that idle values move to disk, or raise the limit"};
+    }
+  }
+  checked_bytes_ = bytes;
+  return {};
 }
 
 void Spiller::SpillTo(uint64_t target_bytes, StripeSet held) {
@@ -154,7 +183,7 @@ void Spiller::SpillAll() {
     const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kExclusive, MayBlock::kNo);
     if (!lock.held()) continue;
     cursor.db = cursor.slot = 0;
-    cursor.hash = cursor.lap_unspillable_bytes = 0;
+    cursor.hash = cursor.lap_unspillable_bytes = cursor.lap_protected_bytes = 0;
     do {
       for (const Candidate& candidate : NextWindow(stripe)) Spill(candidate, &victims);
     } while (cursor.db != 0 || cursor.slot != 0 || cursor.hash != 0);
@@ -194,15 +223,22 @@ std::vector<Spiller::Candidate> Spiller::NextWindow(int stripe) {
       });
       if (full) return window;
       if (keys->bytes(slot) != 0)
-        cursor.lap_unspillable_bytes += sizeof(SlotTable) + keys->table(slot).directory_bytes();
+        CountUnspillable(cursor, sizeof(SlotTable) + keys->table(slot).directory_bytes());
     }
-    if (keys != nullptr) cursor.lap_unspillable_bytes += sizeof(DbStripe);
+    if (keys != nullptr) CountUnspillable(cursor, sizeof(DbStripe));
   }
   cursor.unspillable_bytes =
       std::min(std::exchange(cursor.lap_unspillable_bytes, 0), ResidentBytesOf(keyspace_, stripe));
+  cursor.protected_bytes = std::exchange(cursor.lap_protected_bytes, 0);
   cursor.db = 0;
   cursor.hash = 0;
   return window;
+}
+
+void Spiller::CountUnspillable(Cursor& cursor, uint64_t bytes) const {
+  cursor.lap_unspillable_bytes += bytes;
+  const DatabaseSet evictable{keyspace_.Get(&KeyspaceOptions::maxmemory_evict_databases)};
+  if (!evictable.Contains(cursor.db)) cursor.lap_protected_bytes += bytes;
 }
 
 void Spiller::AddCandidates(DbStripe& keys, uint16_t slot, Leaf& leaf, Cursor& cursor,
@@ -210,17 +246,18 @@ void Spiller::AddCandidates(DbStripe& keys, uint16_t slot, Leaf& leaf, Cursor& c
   Tier& tier = *Tier::Get();
   const uint32_t now = now_s();
   for (size_t i = 0; i < leaf.count(); ++i) leaf.at(i)->Prefetch();
-  cursor.lap_unspillable_bytes += leaf.memory_bytes();
+  uint64_t unspillable_bytes = leaf.memory_bytes();
   for (size_t i = 0; i < leaf.count(); ++i) {
     const Object& object = *leaf.at(i);
     const bool may_spill = MaySpill(object, tier.options());
-    cursor.lap_unspillable_bytes += object.cold() ? object.node_bytes()
-                                    : may_spill   ? 0
-                                                  : object.memory_bytes();
+    unspillable_bytes += object.cold() ? object.node_bytes()
+                         : may_spill   ? 0
+                                       : object.memory_bytes();
     // While the store cannot write, only copies can leave.
     if (!may_spill || (!object.cold() && tier.store().failed())) continue;
     window->push_back({&keys, &leaf, i, slot, IdleSecondsOf(object, now)});
   }
+  CountUnspillable(cursor, unspillable_bytes);
 }
 
 // A hash tag may leave a stripe with only a few values, all of them hot. So a window that is not

@@ -34,7 +34,8 @@ class Spiller {
 
   // If the limit lacks room for `added_bytes`, spills until it has, as far as that is possible.
   // Waits for the disk. Returns the store's failure, as kIo or kNoSpace, if the resident data are
-  // far above the limit because of it. Does nothing while tiering is off.
+  // far above the limit because of it. While tiering is off, returns kConfig if the data are about
+  // to exhaust the memory of the process.
   Status Relieve(uint64_t added_bytes = 0, StripeSet held = {});
 
   // --- The following methods require an open Tier. ---
@@ -52,6 +53,8 @@ class Spiller {
 
   // Returns the keys, tables and other data that cannot leave, as the last laps found them.
   uint64_t unspillable_bytes() const;
+  // Returns the part of unspillable_bytes() in the databases that are protected from eviction.
+  uint64_t protected_bytes() const;
   // Returns the part of used_bytes() that no spilling can free.
   uint64_t floor_bytes() const;
   // Returns how much data fit the tier, if new data resemble the present ones.
@@ -68,7 +71,10 @@ class Spiller {
     int slot = 0;       // Within the stripe.
     uint64_t hash = 0;  // The first hash of the next leaf.
     uint64_t lap_unspillable_bytes = 0;
-    std::atomic<uint64_t> unspillable_bytes{0};  // The sum of the last complete lap.
+    uint64_t lap_protected_bytes = 0;
+    // The sums of the last complete lap.
+    std::atomic<uint64_t> unspillable_bytes{0};
+    std::atomic<uint64_t> protected_bytes{0};
     std::atomic<uint64_t> swept_bytes{0};  // The stripe's resident bytes after the last SpillAll.
   };
   struct Candidate {
@@ -80,7 +86,10 @@ class Spiller {
   };
   class Victims;
 
+  Status CheckFitsWithoutTier();
   int NextStripe();
+  // Adds to the lap's sums for the cursor's current database.
+  void CountUnspillable(Cursor& cursor, uint64_t bytes) const;
   // Returns false if the stripe is locked.
   bool Step(int stripe, StripeSet held);
   // Advances the stripe's cursor, and returns the candidates that it has passed.
@@ -97,6 +106,8 @@ class Spiller {
   std::atomic<uint32_t> surveys_{0};
   std::atomic<uint32_t> cutoff_s_{0};  // How idle the victims of recent full windows were.
   std::atomic<uint32_t> now_s_{0};
+  std::atomic<uint64_t> checked_bytes_{
+      0};  // The size of the data when they last fit without a tier.
 };
 
 }  // namespace kiwi::keyspace

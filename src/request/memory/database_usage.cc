@@ -4,6 +4,9 @@
 
 #include <algorithm>
 
+#include "keyspace/tier/spiller.h"
+#include "keyspace/tier/tier.h"
+
 namespace kiwi::memory {
 
 using keyspace::KeyspaceOptions;
@@ -30,6 +33,9 @@ void DatabaseUsage::Tick(int64_t now_ms) {
   uint64_t total = 0;
   for (const auto& [db, bytes] : bytes_by_db_) total += IsProtected(db) ? bytes : 0;
   protected_bytes_ = total;
+  if (keyspace::Tier::Get() == nullptr) return;
+  const uint64_t index_bytes = IsProtected(0) ? keyspace_.index_bytes() : 0;
+  unspillable_bytes_ = std::min(total, keyspace_.spiller().protected_bytes() + index_bytes);
 }
 
 bool DatabaseUsage::IsProtected(int db) const {
@@ -43,6 +49,20 @@ uint64_t DatabaseUsage::QuotaBytes() const {
   return static_cast<uint64_t>(limit - limit / 100 * (100 - percent));
 }
 
+uint64_t DatabaseUsage::TierQuotaBytes() const {
+  keyspace::Tier* const tier = keyspace::Tier::Get();
+  const int64_t percent = keyspace_.Get(&KeyspaceOptions::maxmemory_protected_percent);
+  if (tier == nullptr || percent == 100) return 0;
+  const uint64_t target = tier->options().spill_target_bytes();
+  const uint64_t room = target - std::min(target / 2, tier->store().memory_bytes());
+  return room / 100 * static_cast<uint64_t>(percent);
+}
+
+bool DatabaseUsage::OverTierQuota() const {
+  const uint64_t quota = TierQuotaBytes();
+  return quota != 0 && unspillable_bytes_.load(std::memory_order_relaxed) > quota;
+}
+
 // The budget enforces maxmemory itself, with current figures.
 bool DatabaseUsage::ExceedsQuota(uint64_t bytes) const {
   const uint64_t quota = QuotaBytes();
@@ -51,14 +71,21 @@ bool DatabaseUsage::ExceedsQuota(uint64_t bytes) const {
 
 std::string DatabaseUsage::Describe() const {
   MutexLock lock(mu_);
-  const uint64_t quota = QuotaBytes();
-  if (quota == 0 || protected_bytes_ <= quota / 10 * 9) return {};
+  const auto near = [](uint64_t bytes, uint64_t quota) {
+    return quota != 0 && bytes > quota / 10 * 9;
+  };
+  const bool of_tier = near(unspillable_bytes_, TierQuotaBytes());
+  const uint64_t bytes = of_tier ? unspillable_bytes_ : protected_bytes_;
+  const uint64_t quota = of_tier ? TierQuotaBytes() : QuotaBytes();
+  if (!near(bytes, quota)) return {};
   const auto largest = std::ranges::max_element(
       bytes_by_db_, {}, [this](const auto& db) { return IsProtected(db.first) ? db.second : 0; });
   return fmt::format(
-      "the protected databases take {} of their quota of {}, above which their writes are refused; "
+      "the protected databases take {} of their quota of {}{}, above which their writes are "
+      "refused; "
       "the largest is database {} with {}",
-      metrics::HumanBytes(protected_bytes_), metrics::HumanBytes(quota), largest->first,
+      metrics::HumanBytes(bytes), metrics::HumanBytes(quota),
+      of_tier ? " in storage.tier-memory" : "", largest->first,
       metrics::HumanBytes(largest->second));
 }
 

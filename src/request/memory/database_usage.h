@@ -1,5 +1,6 @@
 // Measures the memory of each database, and compares the protected databases with their quota
-// (maxmemory-protected-percent).
+// (maxmemory-protected-percent). The quota is a share of each limit that causes evictions: all
+// their data count against maxmemory, and those that cannot leave memory against the tier.
 //
 // The figures are as old as the last call of Measure, so the quota is soft. They also differ
 // between nodes, so only admission may use them, and never the applier.
@@ -28,11 +29,12 @@ class DatabaseUsage {
   // Updates the figures, but keeps those of busy stripes. The caller must hold no stripe.
   // Unless a quota depends on them, that happens once a second. `now_ms` is monotonic.
   void Tick(int64_t now_ms) KIWI_EXCLUDES(mu_);
-  // Returns true if the protected databases exceed a quota that is less than maxmemory.
+  // Returns true if the protected databases exceed a quota that is less than its whole limit.
   bool OverQuota() const {
     const uint64_t bytes = protected_bytes_.load(std::memory_order_relaxed);
-    return bytes != 0 && ExceedsQuota(bytes);
+    return bytes != 0 && (ExceedsQuota(bytes) || OverTierQuota());
   }
+  bool OverTierQuota() const;
   bool IsProtected(int db) const;
   // Returns the text of a condition if the protected databases are near their quota, or else "".
   std::string Describe() const KIWI_EXCLUDES(mu_);
@@ -41,11 +43,13 @@ class DatabaseUsage {
  private:
   using StripeBytes = std::vector<std::pair<int, uint64_t>>;  // For each database that has keys.
 
-  uint64_t QuotaBytes() const;  // 0 without maxmemory.
+  uint64_t QuotaBytes() const;      // 0 without maxmemory.
+  uint64_t TierQuotaBytes() const;  // 0 without a tier, or if the quota is 100 %.
   bool ExceedsQuota(uint64_t bytes) const;
 
   keyspace::Keyspace& keyspace_;
   std::atomic<uint64_t> protected_bytes_{0};
+  std::atomic<uint64_t> unspillable_bytes_{0};  // A part of protected_bytes_.
 
   mutable Mutex mu_;
   int64_t due_ms_ KIWI_GUARDED_BY(mu_) = 0;

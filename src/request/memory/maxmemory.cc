@@ -17,7 +17,6 @@
 #include "raft/node/node.h"
 #include "request/batch.h"
 #include "request/command_kind.h"
-#include "request/errors.h"
 #include "request/memory/write_estimate.h"
 #include "request/once.h"
 #include "request/thread_state.h"
@@ -378,7 +377,7 @@ bool ForEachWrite(const Batch& batch, const Request& request, const auto& visit)
 }  // namespace
 
 std::string_view MemoryVerdict::error() const {
-  return refusal == Refusal::kNoRoom ? memory::kNoRoomError : kOutOfMemoryError;
+  return refusal == Refusal::kNoRoom ? memory::kNoRoomError : commands::OutOfMemoryError(limit);
 }
 
 MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
@@ -390,9 +389,10 @@ MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
       pressure_->Admit(text_bytes + (MayExpand(command) ? kExpansionInputBytes : 0));
   if (pressure == Pressure::kWait && MayRetry(batch)) [[unlikely]]
     return {.wait = batch.RetryAfter(kPressureWait)};
-  MemoryVerdict verdict = {.refusal =
-                               pressure == Pressure::kAdmit ? Refusal::kNone : Refusal::kMaxmemory};
-  const bool limited = !verdict.refused() && limit_bytes() != 0;
+  const bool refused =
+      pressure != Pressure::kAdmit || (databases_.OverQuota() && GrowsProtected(batch, request));
+  MemoryVerdict verdict = refused ? Refuse(batch, request) : MemoryVerdict();
+  const bool limited = !refused && limit_bytes() != 0;
 
   if (IsPlainWrite(command, args, text_bytes, *pressure_)) {
     if (limited) verdict = ReserveGrowth(batch, request, Growth().Add(command, args));
@@ -478,8 +478,6 @@ MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
 
 // The part of Reserve that enforces maxmemory. `growth` follows from the arguments alone.
 MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request, Growth growth) {
-  if (databases_.OverQuota() && GrowsProtected(batch, request)) [[unlikely]]
-    return {.refusal = Refusal::kMaxmemory};
   const bool unknown_before = batch.pass.memory.budget_.incomplete && batch.has_pending_writes();
   if (!unknown_before && TryReserve(batch, growth)) return {};
 
@@ -510,7 +508,19 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
     });
     growth.TightenByKeys(writes, *keyspace_, {.now_ms = node_->ReadTime().now_ms});
   }
-  return TryReserve(batch, growth) ? MemoryVerdict() : EvictOrWait(batch, growth);
+  return TryReserve(batch, growth) ? MemoryVerdict() : EvictOrWait(batch, request, growth);
+}
+
+commands::MemoryLimit MemoryLimiter::LimitReached(const Batch& batch,
+                                                  const Request& request) const {
+  const bool tier = databases_.OverQuota() && GrowsProtected(batch, request)
+                        ? databases_.OverTierQuota()
+                        : limit_bytes() != maxmemory();
+  return tier ? commands::MemoryLimit::kTierMemory : commands::MemoryLimit::kMaxmemory;
+}
+
+MemoryVerdict MemoryLimiter::Refuse(const Batch& batch, const Request& request) const {
+  return {.refusal = Refusal::kMaxmemory, .limit = LimitReached(batch, request)};
 }
 
 bool MemoryLimiter::GrowsProtected(const Batch& batch, const Request& request) const {
@@ -584,9 +594,10 @@ bool MemoryLimiter::ReserveForwarded(uint64_t bytes) {
 }
 
 // The slow path of ReserveGrowth, for a request that does not fit right now.
-MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Growth& growth) {
+MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Request& request,
+                                         const Growth& growth) {
   Release(batch);
-  if (!evictor_.enabled() || NeverFits(growth)) return {.refusal = Refusal::kMaxmemory};
+  if (!evictor_.enabled() || NeverFits(growth)) return Refuse(batch, request);
   if (ThreadMayBlock() == MayBlock::kNo) return {.wait = Step::kMoveToWorker};
 
   const uint64_t changes = keyspace_->changes();
@@ -596,7 +607,7 @@ MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Growth& growth) {
   if (TryReserve(batch, growth, paid)) return {};
   if (evictor_.IsHopeless(evicted, RequiredBytes(growth), changes)) {
     ++refused_without_victim_;
-    return {.refusal = Refusal::kMaxmemory};
+    return Refuse(batch, request);
   }
   Release(batch);
   batch.pass.memory.budget_.awaited = true;

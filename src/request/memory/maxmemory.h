@@ -26,6 +26,7 @@
 #include "base/mutex.h"
 #include "base/random.h"
 #include "base/thresholds.h"
+#include "commands/core/memory_limit.h"
 #include "keyspace/keyspace.h"
 #include "request/batch.h"
 #include "request/internal_write.h"
@@ -185,6 +186,7 @@ struct MemoryVerdict {
 
   std::optional<Step> wait = {};  // Set if the request must run again, as after an eviction.
   Refusal refusal = Refusal::kNone;
+  commands::MemoryLimit limit = commands::MemoryLimit::kMaxmemory;  // For Refusal::kMaxmemory.
 };
 
 // Thread-safe, but a batch may be passed in only by the thread that currently owns it.
@@ -222,6 +224,8 @@ class MemoryLimiter {
   void Release(Batch& batch);
   // Returns true if memory in use plus reserved memory exceeds maxmemory.
   bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
+  // Returns the limit that has caused the refusal of a request.
+  commands::MemoryLimit LimitReached(const Batch& batch, const Request& request) const;
 
   // Both return 0 if there is no limit. The limit in force is below maxmemory if the tier is full.
   uint64_t maxmemory() const {
@@ -239,6 +243,7 @@ class MemoryLimiter {
   std::optional<WriteEstimate> Estimate(const Batch& batch, const Request& request) const;
   MemoryVerdict ReserveGrowth(Batch& batch, const Request& request, Growth growth);
   MemoryVerdict ReservePeak(Batch& batch, const Request& request, const WriteEstimate& estimate);
+  MemoryVerdict Refuse(const Batch& batch, const Request& request) const;
   bool MayRetry(const Batch& batch) const;
   bool GrowsProtected(const Batch& batch, const Request& request) const;
   bool NeverFits(const Growth& growth) const;
@@ -249,7 +254,7 @@ class MemoryLimiter {
   // evicted for this write, to skip the maxmemory check.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   uint64_t UpdateCeiling();
-  MemoryVerdict EvictOrWait(Batch& batch, const Growth& growth);
+  MemoryVerdict EvictOrWait(Batch& batch, const Request& request, const Growth& growth);
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;

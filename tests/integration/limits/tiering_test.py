@@ -4,6 +4,8 @@ The commands themselves are checked by the matrix's cold conditions, and by any 
 """
 import concurrent.futures
 import contextlib
+import itertools
+import pathlib
 import random
 import threading
 import time
@@ -14,15 +16,17 @@ from testing.cgroups import memory_cgroups
 from testing.cluster import STEADY, Cluster, join, wait_condition, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.resp import RespError, error_of, info, ok
-from testing.server import FAULTS, Server
+from testing.server import FAULTS, REAL_FAULTS, REPORT_UNKNOWN, Server
 from testing.shards import key_slot
 from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.suites import slow_except
 from testing.upgrades import HOLD, RELEASED, RELEASED_LEVEL
 from testing.wait import wait_until
 
 MB = 1 << 20
 LIMIT = 16 * MB
 TIERED = {"storage.tier-memory": LIMIT}
+TIER_IS_FULL = "OOM command not allowed when used memory > 'storage.tier-memory'."
 VALUE_BYTES = 4000
 KEYS = 12_000  # Three times the limit.
 NOISE = random.Random(1).randbytes(4 * MB)  # Too long for a compressor to find its repetitions.
@@ -62,6 +66,11 @@ def await_within_limit(node):
 
 def await_no_condition(node, name):
     wait_until(f"{name} has ended", lambda: name not in node.conditions())
+
+
+def slow_down_cold_reads(node, ms):
+    ok(node.command("FAULT.DISK", "paths", "/cold/"))
+    ok(node.command("FAULT.DISK", "slow-read-ms", ms))
 
 
 # --- one node ---
@@ -157,7 +166,8 @@ def test_unspillable_data_raise_tier_full(start_node):
     for i in range(8):
         node.command("SETRANGE", f"large:{i}", 2 * MB - 100, "x")
     wait_condition(node, "tier-full")
-    assert error_of(node.command("SET", "key", "value")).startswith("OOM")
+    for write in ("SET", "key", "value"), ("EVAL", "return redis.call('SET', 'key', 'value')", 0):
+        assert error_of(node.command(*write)).startswith(TIER_IS_FULL)
     assert info(node, "memory")["maxmemory"] == "0" and tier(node, "unspillable_bytes") > LIMIT / 2
     node.kill()
     assert node.start().command("DEL", *(f"large:{i}" for i in range(4))) == 4
@@ -175,6 +185,53 @@ def test_a_cache_evicts_at_five_times_the_limit_or_when_its_tier_is_full(start_n
     fill(node, range(150_000), size=100)
     wait_until("small values are evicted", lambda: tier(node, "used_bytes") <= LIMIT)
     assert 50_000 < node.command("DBSIZE") < 150_000 and "tier-full" not in node.conditions()
+
+
+@pytest.mark.parametrize("maxmemory", [0, "1gb"])
+def test_the_quota_of_a_protected_queue_counts_the_tier(start_node, maxmemory):
+    """Streams never leave memory, so they would fill the tier, and empty the cache, far below maxmemory."""
+    node = start_node(TIERED | {"raft.fsync": "no", "maxmemory": maxmemory, "maxmemory-policy": "allkeys-lru",
+                                "maxmemory-evict-databases": 0, "maxmemory-protected-percent": 25})
+    fill(node, range(KEYS // 2))
+    with node.client() as client:
+        ok(client.command("SELECT", 1))
+        for i in range(KEYS // 4):  # These values can leave, so they do not count.
+            ok(client.command("SET", i, value_of(i)))
+        for i in range(30):
+            client.command("XADD", "jobs", "*", "job", value_of(i, LIMIT // 100))
+        wait_until("the queue is refused", lambda: client.command("XADD", "jobs", "*", "job", 1) == TIER_IS_FULL)
+        wait_until("the condition names the tier", lambda: "tier-memory" in node.conditions().get("maxmemory", ""))
+        fill(node, range(100))
+        assert node.command("DBSIZE") == KEYS // 2
+        ok(client.command("XTRIM", "jobs", "MAXLEN", 0))
+        wait_until("the queue grows again", lambda: client.command("XADD", "jobs", "*", "job", 1) != TIER_IS_FULL)
+
+
+def test_a_logged_script_names_the_tier_only_once_all_members_can(start_node):
+    node = start_node(TIERED | {HOLD: RELEASED_LEVEL, "raft.fsync": "no"})
+    for i in range(8):
+        node.command("SETRANGE", f"large:{i}", 2 * MB - 100, "x")
+    wait_condition(node, "tier-full")
+    assert "'maxmemory'" in error_of(node.command("EVAL", "return redis.call('SET', 'key', 'value')", 0))
+
+
+@pytest.mark.needs("root")
+@pytest.mark.slow
+@pytest.mark.parametrize("checkpoint", [False, True], ids=["log", "checkpoint"])
+def test_a_start_without_the_tier_that_the_data_need_is_refused(checkpoint):
+    node = Server(TIERED | {"raft.fsync": "no"})
+    with memory_cgroups(1, 256 * MB) as (group,), contextlib.closing(node):
+        node.launcher = group.launcher()
+        node.start()
+        for i in range(3000):
+            ok(node.command("SETRANGE", i, 100_000, "x"))
+        if checkpoint:
+            ok(node.command("RAFT.CHECKPOINT"))
+        node.kill()
+        del node.args["storage.tier-memory"]
+        assert "set tier-memory" in node.refused_start() and group.kills() == 0
+        node.args |= TIERED
+        assert node.start().command("DBSIZE") == 3000
 
 
 @pytest.mark.parametrize("args, error", [
@@ -207,6 +264,31 @@ def test_a_full_disk_raises_tier_failed_until_it_has_room(tmp_path):
         wait_until("writes are accepted", lambda: node.command("SET", "key:0", value_of(0)) == "OK")
         fill(node, range(KEYS, KEYS + KEYS // 2))
         assert_values(node, range(KEYS + KEYS // 2))
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("layout", slow_except("shared", ["shared", "leveldb", "own", "cache"]))
+def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layout):
+    disk = SmallDisk(100)
+    node = SmallDiskServer(disk, TIERED | REPORT_UNKNOWN | {
+        "shared": {},
+        "leveldb": {"storage.backend": "leveldb"},
+        "own": {"dir": tmp_path / "data", "storage.tier-dir": disk.folder / "cold"},
+        "cache": {"storage.backend": "memory", "maxmemory": "1gb"}}[layout])
+    numbers = itertools.count()
+
+    def accepts(count):
+        batch = list(itertools.islice(numbers, count))
+        return {reply for _, reply in in_batches(node, batch, lambda i: ("SET", f"key:{i}", value_of(i)))} == {"OK"}
+
+    with node:
+        wait_until("the disk is full", lambda: not accepts(200), 120, pause=0)
+        wait_until("FLUSHALL is accepted", lambda: node.command("FLUSHALL") == "OK")
+        wait_until("the disk has room", lambda: accepts(2 * LIMIT // VALUE_BYTES) or node.command("FLUSHALL") is None,
+                   60, pause=0.5)
+        node.kill()
+        node.start()
+        wait_until("writes are accepted after a restart", lambda: accepts(1))
 
 
 def damage_rows(node):
@@ -264,8 +346,7 @@ def test_a_slow_disk_grows_the_storage_pool_and_spares_hot_keys(start_node):
                 i = chance.randrange(KEYS)
                 assert client.command("GET", f"key:{i}") == value_of(i)
 
-    ok(node.command("FAULT.DISK", "paths", "/cold/"))
-    ok(node.command("FAULT.DISK", "slow-read-ms", 5))
+    slow_down_cold_reads(node, 5)
     with concurrent.futures.ThreadPoolExecutor(50) as pool:
         readers = [pool.submit(read_cold, seed) for seed in range(50)]
         try:
@@ -284,8 +365,7 @@ def test_a_slow_disk_grows_the_storage_pool_and_spares_hot_keys(start_node):
 def test_a_slow_load_inside_a_script_is_not_poison(start_node):
     node = start_node(TIERED | FAULTS | {"storage.tier-spill": "all"})
     fill(node)
-    ok(node.command("FAULT.DISK", "paths", "/cold/"))
-    ok(node.command("FAULT.DISK", "slow-read-ms", 3000))
+    slow_down_cold_reads(node, 3000)
     with node.client() as client, concurrent.futures.ThreadPoolExecutor(1) as pool:
         reply = pool.submit(node.command, "EVAL", "return redis.call('APPEND', 'key:0', 'x')", 0)
         while not reply.done():
@@ -314,6 +394,36 @@ def test_nodes_with_and_without_a_tier_agree_through_a_follower_a_snapshot_and_a
         for node in cluster.servers[:2]:
             await_within_limit(node)
             assert_values(node, range(0, KEYS, 5))
+
+
+def test_a_follower_reads_the_cold_values_of_many_entries_at_once(start_cluster):
+    cluster = start_cluster(STEADY | REAL_FAULTS | TIERED | {"raft.fsync": "no"})
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    fill(leader)
+    wait_until("the follower has the keys", lambda: follower.command("DBSIZE") == KEYS)
+    slow_down_cold_reads(follower, 50)
+    follower.pause()
+    for i in range(300):
+        assert leader.command("EXPIRE", f"key:{i}", 10_000) == 1
+    follower.resume()
+    tasks = pathlib.Path(f"/proc/{follower.process.pid}/task")
+
+    def count_readers():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread has just ended.
+            return sum(name.read_text().startswith("kiwi-fetch") for name in tasks.glob("*/comm"))
+    wait_until("many threads read at once", lambda: (count_readers() or 0) >= 7, pause=0.005)
+    ok(follower.command("FAULT.DISK", "clear", ""))
+    wait_equal(cluster.servers)
+
+
+def test_an_index_fetches_cold_documents_before_it_locks_them(start_node):
+    node = start_node(TIERED | {"raft.fsync": "no"})
+    for _, reply in in_batches(node, range(KEYS), lambda i: ("HSET", f"doc:{i}", "n", i, "blob", value_of(i))):
+        assert reply == 2
+    await_within_limit(node)
+    ok(node.command("FT.CREATE", "numbers", "PREFIX", 1, "doc:", "SCHEMA", "n", "NUMERIC"))
+    wait_until("the index is built", lambda: node.command("FT.SEARCH", "numbers", "*", "LIMIT", 0, 0) == [KEYS])
+    assert tier(node, "blocking_load_count") < tier(node, "fetch_count") / 10
 
 
 def test_cold_keys_move_between_shards(start_shards):
