@@ -8,12 +8,15 @@ dropped from the page cache, and "zipf" has nine GETs to one SET.
 
 The last rows are Kiwi's alone: its start without a tier and without a cgroup, and the p99 of hot GETs at a fixed rate,
 with and without 50 other clients that read cold keys from a disk that takes 5 ms.
+
+With --capacity, it instead fills a node with values of each size, until the node has refused writes for five seconds.
 """
 import argparse
 import collections
 import concurrent.futures
 import contextlib
 import json
+import math
 import os
 import subprocess
 import time
@@ -102,12 +105,43 @@ def slow_disk(seconds):
         return figures | {"cold GET on that disk": cold.result()["rate"]}
 
 
+def capacity(value_bytes, container_bytes):
+    """Returns a row of the guide's table. Stops at ten times tier-memory, beyond which the design does not aim."""
+    noise, keys, refused_since, reply = os.urandom(8 * MB), 0, None, "OK"
+    node = Server({"storage.tier-memory": container_bytes // 2})
+
+    def pair_of(i):
+        start = i * 2654435761 % (7 * MB)
+        return f"session:{i:012}", noise[start:start + value_bytes]
+
+    with memory_cgroups(1, container_bytes) as (group,):
+        node.launcher = group.launcher()
+        with node, node.client() as client:
+            while keys * value_bytes < 5 * container_bytes and time.monotonic() < (refused_since or math.inf) + 5:
+                numbers = range(keys, keys + 256_000 // value_bytes)
+                reply = client.command("MSET", *(part for i in numbers for part in pair_of(i)))
+                if reply == "OK":
+                    keys, refused_since = numbers.stop, None
+                else:
+                    refused_since = refused_since or time.monotonic()
+                    time.sleep(0.1)
+            end = " ".join(node.conditions()) if refused_since else "not reached"
+    return f"| {value_bytes} | {keys} | {keys * value_bytes / container_bytes:.1f} | {end}: {reply} |"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--megabytes", type=int, default=2000, help="the size of the values")
     parser.add_argument("--seconds", type=float, default=10, help="the duration of the shortest phase")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--capacity", type=int, nargs="+", metavar="VALUE_BYTES")
+    parser.add_argument("--container-megabytes", type=int, default=256, help="for --capacity")
     args = parser.parse_args()
+    if args.capacity:
+        print("| value | keys | values / container | limit |\n|---|---|---|---|")
+        for value_bytes in args.capacity:
+            print(capacity(value_bytes, args.container_megabytes * MB), flush=True)
+        return
     keys, tier_bytes = args.megabytes * MB // VALUE_BYTES, args.megabytes * MB // 5
     results = collections.defaultdict(lambda: collections.defaultdict(list))
 

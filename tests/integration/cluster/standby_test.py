@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from testing import paths
-from testing.cluster import Cluster, create, wait_condition, wait_state
+from testing.cluster import create, wait_condition
 from testing.ctl import ctl, recover, refusal
 from testing.documents import headings
 from testing.resp import ok
@@ -17,8 +17,8 @@ from testing.wait import wait_until
 
 PAGE = paths.ROOT / "docs" / "guides" / "standby.md"
 GUIDE = Page(PAGE.read_text())
-SET_UP, PLANNED_SWITCH, DISASTER, FAILBACK = headings(
-    PAGE, "Set up", "Planned switch", "Disaster", "Bring the old region back")
+SET_UP, PLANNED_SWITCH, ONE_NODE_EACH, DISASTER, FAILBACK = headings(
+    PAGE, "Set up", "Planned switch", "One node in each region", "Disaster", "Bring the old region back")
 
 
 def start_standby(cluster, contact):
@@ -79,6 +79,22 @@ def test_the_planned_switch_loses_nothing(machines, chance):
         node.kill()
     wait_until("the second region serves alone", lambda: machines.servers[4].ask("SET", "alone", 1) == "OK")
     assert acknowledged and acknowledged <= set(machines.ask(4, "SMEMBERS", "written"))
+
+
+def test_the_planned_switch_with_one_node_in_each_region(tmp_path):
+    conf = re.sub(r"(initial-members = [^,]*).*", r"replication-factor = 1\nstandby = no\n\1",
+                  Page(OPERATIONS.read_text()).conf)
+    machines = Machines(tmp_path, conf)
+    file = tmp_path / "4/etc/kiwi/kiwi.conf"
+    file.write_text(re.sub(r"standby = no\n.*\n", GUIDE.conf, file.read_text()))
+    machines.start(1)
+    create([machines.servers[1]])
+    wait_until("the voter serves", lambda: machines.servers[1].ask("SET", "key", "kept") == "OK")
+    for title, *step in GUIDE.steps:
+        if title in (SET_UP, ONE_NODE_EACH):
+            follow(machines, title, *step)
+    machines.servers[1].kill()
+    wait_until("the second region serves alone", lambda: machines.servers[4].ask("APPEND", "key", "") == len("kept"))
 
 
 def test_the_standbys_continue_after_a_disaster(machines):
