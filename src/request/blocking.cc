@@ -76,6 +76,7 @@ BlockedClients::BlockedClients(keyspace::Keyspace* keyspace, runtime::Runtime* r
 // --- waiting ---
 
 void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
+  used_.store(true, std::memory_order_relaxed);
   const Request& request = batch.requests[batch.pass.next];
   const commands::Args args = batch.ArgsOf(request);
   const commands::Blocking& blocking = *request.command->spec->blocking;
@@ -456,6 +457,7 @@ Batch* BlockedClients::Serve(BlockedQueue& queue, uint64_t client_id) {
 
 void BlockedClients::OnPop(const BlockingCall& call, const raft::Waiter& waiter, Batch* batch,
                            bool found_nothing) {
+  used_.store(true, std::memory_order_relaxed);
   MutexLock lock(mu_);
   if (queues_.empty() && !found_nothing) return;
   if (batch != nullptr && batch->wait.queue_ != nullptr) Wake(Land(*batch));

@@ -109,6 +109,9 @@ class BlockedClients final : public keyspace::ChangeListener {
   // clients check their keys again.
   void ResumeAfterPause() KIWI_EXCLUDES(mu_);
   bool empty() const { return count_.load(std::memory_order_relaxed) == 0; }
+  // Returns true if a client of this node has ever blocked, or a pop of any node's client has been
+  // applied.
+  bool used() const { return used_.load(std::memory_order_relaxed); }
   struct KeyCounts {
     uint64_t awaited = 0;
     uint64_t needed = 0;  // Keys whose deletion would unblock a client.
@@ -193,6 +196,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   // The size of waiters_, for reading without the lock.
   std::atomic<size_t> count_{0};
   std::atomic<bool> woken_{false};
+  std::atomic<bool> used_{false};
 
   Mutex mu_;
   // The wait queues, by database and key.

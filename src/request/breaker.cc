@@ -33,7 +33,10 @@ bool Breaker::Ask(Circuit circuit, Priority level, WatchedBatch& batch) {
   Update(circuit,
          [&](CircuitBreaker& c) { admission = c.Admit(level, /*may_probe=*/true, now_ms); });
   batch.probe_[circuit] = admission.probe;
-  return admission.verdict != CircuitBreaker::Verdict::kRefused;
+  if (admission.verdict != CircuitBreaker::Verdict::kRefused) return true;
+  MutexLock lock(mu_);
+  return batch.connected_ms_ < opened_ms_[circuit][static_cast<size_t>(level)] &&
+         log_.serves_queues();
 }
 
 void Breaker::Tick(int64_t now_ns) {
@@ -41,11 +44,12 @@ void Breaker::Tick(int64_t now_ns) {
   const bool stalled = log_.stalled();
   for (const Circuit circuit : kCircuits) {
     Update(circuit, [&](CircuitBreaker& c) {
-      stalled&& circuit == Circuit::kLog ? c.HoldOpen(now_ns / kNsPerMs)
-                                         : c.Tick(now_ns / kNsPerMs);
+      if (stalled && circuit == Circuit::kLog) return c.HoldOpen(now_ns / kNsPerMs);
+      c.Tick(now_ns / kNsPerMs);
     });
   }
-  if (const scheduler::PrioritySet opened = to_shed_.exchange(0))
+  if (const scheduler::PrioritySet opened = to_shed_.exchange(0);
+      opened != 0 && !log_.serves_queues())
     log_.shed(static_cast<Priority>(std::countr_zero(opened)));
 }
 
@@ -71,6 +75,8 @@ void Breaker::Update(Circuit circuit, const std::function<void(CircuitBreaker&)>
         BreakerStateName(t.to), BreakerCauseName(t.cause), t.failures, t.requests);
     transitions_.push_back({t, circuit});
     if (transitions_.size() > CircuitBreaker::kHistory) transitions_.pop_front();
+    if (t.from == BreakerState::kClosed)
+      opened_ms_[circuit][static_cast<size_t>(t.level)] = t.at_ms;
     if (t.to == BreakerState::kOpen && circuit == Circuit::kLog) to_shed_ |= SetOf(t.level);
   }
   scheduler::PrioritySet not_closed = 0;

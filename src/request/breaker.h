@@ -69,6 +69,7 @@ struct BreakerStatus {
 // them. Times are monotonic.
 class WatchedBatch {
  public:
+  void SetConnected(int64_t at_ms) { connected_ms_ = at_ms; }  // Call before the first pass.
   void BeginWait(Circuit circuit, int64_t now_ns) {
     since_ns_[circuit].store(now_ns, std::memory_order_relaxed);
   }
@@ -102,6 +103,7 @@ class WatchedBatch {
   ByCircuit<Ended> ended_;
   ByCircuit<std::atomic<uint64_t>> probe_;  // Not 0 if a half-open circuit let the batch through.
   bool storage_failed_ = false;
+  int64_t connected_ms_ = 0;
   // Only the session's loop uses the rest.
   WatchedBatch* older_ = nullptr;  // Null while the batch is not in the list of its watch.
   WatchedBatch* newer_ = nullptr;
@@ -120,6 +122,11 @@ class Breaker {
     // Fails the queued writes of this priority and below. Called after a circuit of the log has
     // opened.
     std::function<void(scheduler::Priority)> shed = [](scheduler::Priority) {};
+    // True if clients use blocking commands. The workers of job queues exit at an error, and may
+    // lose the job that they hold. Not all of their connections can be recognized, but they wait
+    // without a timeout, whereas clients with one reconnect. So circuits then refuse only the
+    // connections that were made after they opened, and shed nothing.
+    std::function<bool()> serves_queues = [] { return false; };
   };
 
   Breaker(const BreakerSettings& settings, Log log);
@@ -154,8 +161,8 @@ class Breaker {
 
   const Log log_;
   std::atomic<scheduler::PrioritySet> not_closed_{0};
-  std::atomic<scheduler::PrioritySet> to_shed_{
-      0};  // The log's circuits that have opened since Tick.
+  // The log's circuits that have opened since Tick.
+  std::atomic<scheduler::PrioritySet> to_shed_{0};
   std::atomic<int64_t> leaderless_ns_{0};
   std::array<std::atomic<int64_t>, scheduler::kPriorityCount> timeout_ns_{};
   std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> refused_{};
@@ -163,6 +170,8 @@ class Breaker {
   mutable Mutex mu_;
   ByCircuit<scheduler::CircuitBreaker> circuits_ KIWI_GUARDED_BY(mu_);
   std::deque<BreakerStatus::Transition> transitions_ KIWI_GUARDED_BY(mu_);
+  // When each circuit last ceased to be closed, by priority.
+  ByCircuit<std::array<int64_t, scheduler::kPriorityCount>> opened_ms_ KIWI_GUARDED_BY(mu_);
 };
 
 // Counts the waits of one net loop's batches. A wait fails as soon as it exceeds its priority's

@@ -61,6 +61,7 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       parser_(&path_.keyspace, &state_, services->stats),
       last_active_ms_(record_->endpoint.created_ms),
       progress_ms_(last_active_ms_) {
+  batch_.watched.SetConnected(record_->endpoint.created_ms);
   connection_->SetHandler(this);
   home_->Add(this);
   // Submit an empty batch to log in by client certificate. Like AUTH, the login may have to wait

@@ -49,10 +49,11 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                &engine.applier(), calls, clock);
 }
 
-request::Breaker::Log LogOfBreaker(raft::Node& node) {
+request::Breaker::Log LogOfBreaker(raft::Node& node, const request::BlockedClients* blocked) {
   return {.has_leader = [&node](int64_t now_ns) { return node.driver().HearsLeader(now_ns); },
           .stalled = [&node] { return node.log_writer().stalled(); },
-          .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); }};
+          .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); },
+          .serves_queues = [blocked] { return blocked->used(); }};
 }
 
 }  // namespace
@@ -81,7 +82,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       feed(&engine->keyspace(), &client_settings),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      breaker(options.breaker, LogOfBreaker(engine->node())),
+      breaker(options.breaker, LogOfBreaker(engine->node(), &blocked)),
       loop_driver(engine.get(), &dispatcher, &backpressure, &breaker, &pubsub, clock),
       loops(Named(options.acceptor.loop, "kiwi-net"),
             [this](net::Loop& loop) { loop_driver.SetUp(loop); }),

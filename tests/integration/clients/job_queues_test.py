@@ -19,8 +19,8 @@ from testing.cluster import Cluster
 from testing.leader_changes import OPTIONS, WAYS, bring_back, depose
 from testing.load_balancer import LoadBalancer, create_app_user
 from testing.ports import free_port
-from testing.resp import as_dict
-from testing.server import Reference, start_redis_sentinel
+from testing.resp import as_dict, info, ok
+from testing.server import REAL_FAULTS, Reference, start_redis_sentinel
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.suite("applications")
@@ -138,6 +138,29 @@ def test_the_workers_continue_behind_a_load_balancer(start_cluster, tmp_path, py
     for name, counts in results.items():
         zeros = ("lost", "repeated", "exits", "errors") if how == "transfer" else ("repeated",)
         assert not any(counts[count] for count in zeros), (name, counts)
+
+
+def test_the_workers_survive_an_open_circuit_breaker(start_node, tmp_path):
+    """The circuit is open most of the time, because each write counts as failed."""
+    node = start_node({"runtime.breaker.min-failures": 1, "runtime.breaker.open-ms": 100, **REAL_FAULTS})
+    operator = node.client()
+
+    def openings():
+        return int(info(operator, "runtime")["breaker_normal_opened"])
+
+    def overloads():
+        for _ in range(3):
+            before = openings()
+            ok(operator.command("CONFIG", "SET", "runtime.breaker.timeout-normal-ms", 1))
+            ok(operator.command("FAULT.INJECT", "slow-disk", 20))
+            wait_until("the circuit has opened often", lambda: openings() > before + 15)
+            ok(operator.command("FAULT.CLEAR"))
+            ok(operator.command("CONFIG", "SET", "runtime.breaker.timeout-normal-ms", 20_000))
+            yield
+
+    for name, counts in run_queues(tmp_path, "plain", [node.port], overloads()).items():
+        # RQ runs each job on a new connection, so it moves the refused ones to its registry of failed jobs.
+        assert not any(counts[count] for count in ("exits", "repeated")) and (name == "rq" or not counts["lost"]), name
 
 
 class KiwiSentinels:

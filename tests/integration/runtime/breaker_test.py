@@ -216,6 +216,15 @@ def test_an_open_log_circuit_refuses_only_writes(start_node):
 
 
 @pytest.mark.slow
+def test_beside_job_queues_only_new_connections_are_refused(start_node):
+    node = start_node(BREAKER | FAULTS | {"runtime.breaker.open-ms": 3600000})
+    operator, worker = node.client(), at_priority(node, "low")
+    assert operator.command("BLPOP", "jobs", 0.01) is None
+    open_low(node, operator)
+    assert worker.command("SET", "unacknowledged", 1) == "OK"
+    assert refused(at_priority(node, "low").command("SET", "k", 1), "low")
+
+
 def test_intentional_waits_are_not_failures(start_node):
     """WAIT, DEBUG SLEEP and CLIENT PAUSE exceed every timeout, and open no breaker."""
     # The concurrent writes must stay far below the limits, and the three commands far above them.
