@@ -457,6 +457,8 @@ std::string_view ReplicaOfRefusal(const ServerView& server, Args args) {
   }
   if (cluster.self() == nullptr || !cluster.self()->voter)
     return "ERR This node does not vote, so it cannot become the leader";
+  if (cluster.self()->loading)
+    return "ERR This node is loading or reaches no quorum, so it cannot become the leader";
   return {};
 }
 

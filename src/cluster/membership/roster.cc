@@ -59,7 +59,8 @@ std::optional<LeaderChange> Roster::Maintain() {
 
 std::optional<std::string> Roster::SharedRunId() const {
   const raft::Membership group = node_->membership();
-  if (presentation_ != Presentation::kOneServer || group.cluster_id == 0) return std::nullopt;
+  // A sole member can lose its last writes in a crash without beginning a new generation.
+  if (presentation_ != Presentation::kOneServer || group.members.size() < 2) return std::nullopt;
   return Sha1Hex(fmt::format("{}/{}", group.cluster_id, group.generation));
 }
 

@@ -62,7 +62,7 @@ class Roster {
   commands::ClusterState Describe() const;
   // Returns the run_id that all members share while they look like one server. It changes only with
   // the cluster's generation, that is, when data may have been lost. Returns nullopt with real
-  // roles, and on a node that belongs to no cluster yet. Thread-safe.
+  // roles, and on a single node. Thread-safe.
   std::optional<std::string> SharedRunId() const;
 
  private:

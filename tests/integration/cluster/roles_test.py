@@ -75,6 +75,7 @@ def test_every_node_acts_as_the_same_primary(cluster):
 
 def test_the_run_id_changes_when_the_data_are_lost(start_node, start_cluster):
     single, cluster = start_node({"storage.backend": "memory"}), start_cluster({"storage.backend": "memory"})
+    assert ids([single], "run_id") == ids([single], "kiwi_run_id")  # Any crash may lose its unsynced writes.
     for nodes, lost in (([single], [single]), (cluster.servers, cluster.servers[1:])):
         before = ids(nodes, "run_id")
         ok(nodes[0].command("SET", "a", 1))

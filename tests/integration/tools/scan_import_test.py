@@ -197,8 +197,8 @@ def test_a_scan_does_not_continue_in_a_restarted_source(node, source, tmp_path):
         assert "has restarted" in running.said() or node.command("DBSIZE") == keys
 
 
-def test_a_restart_of_kiwi_is_noticed_although_its_run_id_stays(node, start_node, tmp_path):
-    old = start_node()
+def test_a_restart_of_kiwi_is_noticed_although_its_run_id_stays(node, start_cluster, tmp_path):
+    old = start_cluster().wait_serving()
     ok(old.command("SET", "k", 1))
     run_id = info(old, "server")["run_id"]
     with RunningImport(tmp_path, node, "--follow", managed_url([old])) as running:
