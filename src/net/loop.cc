@@ -143,9 +143,8 @@ void Loop::Impl::ReadQueued() {
     queued.pop_front();
     connection->EndQueueing();
   }
-  size_t count = queued.size();
-  for (const std::deque<Connection*>& list : turns) count += list.size();
-  waiting.store(count, std::memory_order_relaxed);
+  waiting.store(queued.size() + turns[static_cast<size_t>(scheduler::Priority::kNormal)].size(),
+                std::memory_order_relaxed);
 }
 
 bool Loop::Impl::DecideToBlock(bool work_left) {

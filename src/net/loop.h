@@ -96,7 +96,9 @@ class Loop {
   bool running() const;  // between Start and the end of Stop
   // Includes connections that are moving here, and excludes pinned ones.
   size_t connection_count() const;
-  size_t waiting() const;  // The number of connections that wait for their turn to be read.
+  // Returns the number of connections that wait to be read. Those that wait for a turn of Low do
+  // not count, because they are meant to wait.
+  size_t waiting() const;
   // Returns the total time of the iterations that had work, including the current one.
   int64_t total_busy_ns() const;
   // Returns how long the current iteration has been running, or 0 while the loop polls.

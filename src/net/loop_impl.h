@@ -187,7 +187,7 @@ struct Loop::Impl {
   std::atomic<bool> wake_requested{false};
   std::atomic<bool> stop_requested{false};
   std::atomic<size_t> connection_count{0};
-  std::atomic<size_t> waiting{0};    // In `queued` and `turns` at the last ReadQueued.
+  std::atomic<size_t> waiting{0};    // See Loop::waiting. Set by ReadQueued.
   std::atomic<uint64_t> busy_ns{0};  // The total time of the finished iterations that had work.
   std::atomic<int64_t> woke_ns{0};   // monotonic time when the poll returned; 0: polling
   std::atomic<size_t> holds{0};

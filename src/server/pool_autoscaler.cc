@@ -220,7 +220,9 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   const std::map<const net::Loop*, int64_t> before = std::exchange(busy_ns_, {});
   std::map<const net::Loop*, int64_t>& totals = busy_ns_;
   int64_t busy_ns = 0;
+  uint64_t low_taken = 0;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
+    low_taken += request::LoopState::Of(loop).channel().taken(scheduler::Priority::kLow);
     o->network_queued += loop.waiting();
     const int64_t total_ns = totals[&loop] = loop.total_busy_ns();
     const auto seen = before.find(&loop);
@@ -229,9 +231,11 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   });
   o->network_threads = sources_.loops->size();
   o->network_busy_percent = PercentOf(busy_ns, passed_ns * o->network_threads);
+  // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.
+  const bool runs_low = std::exchange(low_taken_, low_taken) < low_taken;
   if (o->network_busy_percent >= options_.scaler.busy_high_percent &&
       o->network_threads < options_.scaler.network.max) {
-    o->idle_cores = idle_cores_.Measure(now_ns);
+    o->idle_cores = idle_cores_.Measure(now_ns) - (runs_low ? 1 : 0);
   } else {
     idle_cores_.Reset();
   }
