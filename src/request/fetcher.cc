@@ -28,7 +28,10 @@ std::optional<Step> Fetcher::Fetch(Batch& batch, const Request& request) {
   // A write turns its cold values into new rows, so it adds data to the disk.
   const bool writes = request.is_exec() ? batch.session().multi.queue.has_write()
                                         : request.command->Is(commands::kWrite);
-  if (writes && node_.short_of_space()) return batch.Reject(kShortOfSpaceError);
+  // A deletion must work, although it fetches a value for the event of its expiry.
+  const auto ignores = request.command->spec->ignores_value;
+  if (writes && node_.short_of_space() && (ignores == nullptr || !ignores(batch.ArgsOf(request))))
+    return batch.Reject(kShortOfSpaceError);
   // Once they are attached, the values count toward the tier's limit instead.
   memory::Reservation room(memory::Use::kReads);
   if (!room.TryResize(bytes)) return batch.Reject(memory::kNoRoomError);

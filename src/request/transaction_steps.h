@@ -16,6 +16,7 @@
 #include "commands/core/runaways.h"
 #include "keyspace/defrag_cursor.h"
 #include "keyspace/tier/spiller.h"
+#include "keyspace/tier/tier.h"
 #include "raft/node/entry_codec.h"
 #include "request/thread_state.h"
 #include "request/transaction.h"
@@ -76,7 +77,7 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     // Nobody else can spill or defragment the locked stripes. A net loop must not wait, and runs
     // only short transactions without cold keys.
     if (step.write != nullptr && CurrentLoop() == nullptr) {
-      (void)keyspace.spiller().Relieve(0, exclusive);
+      if (keyspace::Tier::Get() != nullptr) (void)keyspace.spiller().Relieve(0, exclusive);
       keyspace::InlineDefrag::Of(keyspace).AfterWrite(exclusive);
     }
   }

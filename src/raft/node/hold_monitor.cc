@@ -67,7 +67,10 @@ void HoldMonitor::EndWait(const Core& core, int64_t now_ns) {
 }
 
 void HoldMonitor::NoteQuorumRound(const Core& core, int64_t now_ns) {
-  if (std::exchange(term_, core.term()) != core.term()) quorum_rounds_.clear();
+  if (std::exchange(term_, core.term()) != core.term()) {
+    quorum_rounds_.clear();
+    distances_.clear();
+  }
   const uint64_t round = QuorumValue(core.membership(), [&core](NodeId node) -> uint64_t {
     if (node == core.id()) return UINT64_MAX;
     const auto progress = std::ranges::find(core.progress(), node, &Progress::id);
