@@ -232,7 +232,8 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   o->network_threads = sources_.loops->size();
   o->network_busy_percent = PercentOf(busy_ns, passed_ns * o->network_threads);
   // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.
-  const bool runs_low = std::exchange(low_taken_, low_taken) < low_taken;
+  if (std::exchange(low_taken_, low_taken) < low_taken) low_until_ns_ = now_ns + 1000 * kNsPerMs;
+  const bool runs_low = now_ns < low_until_ns_;
   if (o->network_busy_percent >= options_.scaler.busy_high_percent &&
       o->network_threads < options_.scaler.network.max) {
     o->idle_cores = idle_cores_.Measure(now_ns) - (runs_low ? 1 : 0);

@@ -79,7 +79,8 @@ class PoolAutoscaler {
   int64_t sampled_at_ns_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<const net::Loop*, int64_t> busy_ns_ KIWI_GUARDED_BY(mu_);
   IdleCores idle_cores_ KIWI_GUARDED_BY(mu_);
-  uint64_t low_taken_ KIWI_GUARDED_BY(mu_) = 0;  // The loops' Low batches at the last sample.
+  uint64_t low_taken_ KIWI_GUARDED_BY(mu_) = 0;    // The loops' Low batches at the last sample.
+  int64_t low_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // A second after that count last grew.
   // The response latency of the previous sample, reused if requests are in flight but none has
   // finished.
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;

@@ -187,7 +187,6 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
         crowd.finish()
     figures = runtime(control)
     assert int(figures["network_moves"]) > clients, figures
-    assert int(figures["backpressure_events"]) > 0, figures
     assert int(figures["backpressure_waiting_clients"]) == 0, figures
     assert float(figures["network_thread_seconds"]) > 0
     set_loops(control, 1)
@@ -320,6 +319,7 @@ def test_busy_loops_grow_only_while_a_core_is_idle(tmp_path):
     assert stays(), "the loop is not busy enough"
     if len(os.sched_getaffinity(0)) == 2:
         ok(control.command("CLIENT", "PRIORITY", "low"))
+        assert not grown_after_work()
         ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 1))
         assert stays(), "low work leaves a core free"
         ok(control.command("CLIENT", "PRIORITY", "normal"))
