@@ -256,11 +256,14 @@ config::Rows DispatchRows(DispatchOptions& o) {
           "Share of the time that a priority gets under strict scheduling once higher ones have "
           "passed it over for 50 ms. With 0, it can starve."),
       Int("runtime.priority.weight-high", &o.channel.scheduling.weights[kHigh], kFromField, 1, 1000,
-          kMutable, "Share of high-priority requests under weighted scheduling.", "runtime.priority.high_priority_weight"),
+          kMutable, "Share of high-priority requests under weighted scheduling.",
+          "runtime.priority.high_priority_weight"),
       Int("runtime.priority.weight-normal", &o.channel.scheduling.weights[kNormal], kFromField, 1,
-          1000, kMutable, "Share of normal-priority requests under weighted scheduling.", "runtime.priority.normal_priority_weight"),
+          1000, kMutable, "Share of normal-priority requests under weighted scheduling.",
+          "runtime.priority.normal_priority_weight"),
       Int("runtime.priority.weight-low", &o.channel.scheduling.weights[kLow], kFromField, 1, 1000,
-          kMutable, "Share of low-priority requests under weighted scheduling.", "runtime.priority.low_priority_weight"),
+          kMutable, "Share of low-priority requests under weighted scheduling.",
+          "runtime.priority.low_priority_weight"),
       Int("runtime.priority.queue-high", &o.channel.capacity[kHigh], kFromField, 16, kQueueMax,
           kMutable,
           "Number of high-priority batches that wait for a worker when their queue is full. The "

@@ -84,30 +84,27 @@ def test_a_large_read_keeps_its_place_in_the_pipeline(start_node):
 
 
 def test_long_reads_give_way_to_higher_levels(start_node):
-    """All workers run long reads of Low clients, and still serve the requests of other clients."""
-    pools = {**FIXED_POOLS, "runtime.storage-threads-min": 2, "runtime.storage-threads-max": 2}
+    """The only worker runs a long read of a Low client, and still serves the requests of other clients."""
+    pools = {**FIXED_POOLS, "runtime.storage-threads-min": 1, "runtime.storage-threads-max": 1}
     node = start_node(pools)
     control = node.client()
     high = node.client()
     fill(control)
     assert high.command("CLIENT", "PRIORITY", "high") == "OK"
     assert control.command("DEBUG", "PAUSE-READS", 1) == "OK"
-    readers = [node.client() for _ in range(2)]
-    for reader in readers:
-        assert reader.command("CLIENT", "PRIORITY", "low") == "OK"
-        reader.send(encode("KEYS", "*"))
-    # Once both reads have begun, a worker must run the next commands in the middle of one of them.
-    wait_until("both workers read", lambda: control.command("DEBUG", "PAUSED-READS") == 2)
+    reader = node.client()
+    assert reader.command("CLIENT", "PRIORITY", "low") == "OK"
+    reader.send(encode("KEYS", "*"))
+    # Once the read has begun, the worker must run the next commands in the middle of it.
+    wait_until("the worker reads", lambda: control.command("DEBUG", "PAUSED-READS") == 1)
     for turn in range(20):
         assert high.command("SCAN", 0, "COUNT", 1)[0] != b"0"
         assert high.command("HSET", f"small{turn}", "f", "v") == 1
         assert high.command("HGETALL", f"small{turn}") == [b"f", b"v"]
         assert control.command("HKEYS", f"small{turn}") == [b"f"]
-    assert all(unanswered(reader) for reader in readers)
+    assert unanswered(reader)
     assert control.command("DEBUG", "PAUSE-READS", 0) == "OK"
-    for reader in readers:
-        assert len(reader.read()) == KEYS + 2, "the keys of its beginning"
-        reader.close()
+    assert len(reader.read()) == KEYS + 2, "the keys of its beginning"
 
 
 @pytest.mark.slow

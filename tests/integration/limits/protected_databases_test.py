@@ -10,7 +10,6 @@ from testing.documents import headings
 from testing.ports import free_port
 from testing.resp import encode, error_of, info, ok, pairs
 from testing.server import FAULTS, ConfiguredServer, Server
-from testing.suites import slow_except
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "cache.md"

@@ -31,7 +31,8 @@ def test_a_write_waits_for_few_slow_scripts(start_node, start_cluster, connectio
     for client in clients:
         client.send(encode(*call) * (60 // connections))
     wait_until("the job has begun", lambda: int(victim.command("GET", "job")) > 1, pause=0)
-    before = victim.command("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('GET', KEYS[2])", 2, "order", "job")
+    urgent = "redis.call('SET', KEYS[1], 1) return redis.call('GET', KEYS[2])"
+    before = victim.command("EVAL", urgent, 2, "order", "job")
     replies = [client.read() for client in clients for _ in range(60 // connections)]
     assert replies.count(0) == int(before) - 1 < 40
 

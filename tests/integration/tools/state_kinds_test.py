@@ -61,7 +61,7 @@ def not_rolled_back(plan):
 
 
 def test_every_metadata_item_is_classified():
-    """A new metadata item either belongs to a kind, which may have to be added to the list, or stays with its cluster."""
+    """A new metadata item belongs to a kind, which may have to be added to the list, or stays with its cluster."""
     names = {name for path in SOURCES.rglob("*.[ch]*") if path.suffix in (".cc", ".h")
              for name in re.findall(r'string_view k\w*Items? =\s+"(.*?)"', path.read_text())}
     assert "index:" in names and set(KINDS) == set(SAMPLES)
