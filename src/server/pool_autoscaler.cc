@@ -218,17 +218,19 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   const int64_t now_ns = sources_.clock->MonotonicNs();
   const int64_t passed_ns = std::max<int64_t>(1, now_ns - std::exchange(sampled_at_ns_, now_ns));
   const std::map<const net::Loop*, int64_t> before = std::exchange(busy_ns_, {});
-  std::map<const net::Loop*, int64_t>& totals = busy_ns_;
+  std::map<const net::Loop*, int64_t> totals;
   int64_t busy_ns = 0;
   uint64_t low_taken = 0;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
     low_taken += request::LoopState::Of(loop).channel().taken(scheduler::Priority::kLow);
     o->network_queued += loop.waiting();
-    const int64_t total_ns = totals[&loop] = loop.total_busy_ns();
+    const int64_t total_ns = loop.total_busy_ns();
+    totals[&loop] = total_ns;
     const auto seen = before.find(&loop);
     busy_ns +=
         std::clamp<int64_t>(total_ns - (seen == before.end() ? 0 : seen->second), 0, passed_ns);
   });
+  busy_ns_ = std::move(totals);
   o->network_threads = sources_.loops->size();
   o->network_busy_percent = PercentOf(busy_ns, passed_ns * o->network_threads);
   // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.

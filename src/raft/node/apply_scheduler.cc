@@ -200,12 +200,13 @@ void ApplyScheduler::FetchAhead() {
   if (applying_.size() < 2 || applying_.front().entry.index <= fetched_index_) return;
   auto next = applying_.cbegin();
   const auto end = applying_.cend();
-  LogIndex& fetched_index = fetched_index_;  // The analysis of locks cannot see into the lambda.
+  LogIndex fetched_index = fetched_index_;
   parts_.machine->FetchAhead([&]() -> const Entry* {
     if (next == end || next->stage != nullptr) return nullptr;
     fetched_index = next->entry.index;
     return &(next++)->entry;
   });
+  fetched_index_ = fetched_index;
 }
 
 void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) {
