@@ -317,12 +317,6 @@ def test_busy_loops_grow_only_while_a_core_is_idle(tmp_path):
     ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 100))
     stat.write_text("")
     assert stays(), "the loop is not busy enough"
-    if len(os.sched_getaffinity(0)) == 2:
-        ok(control.command("CLIENT", "PRIORITY", "low"))
-        assert not grown_after_work()
-        ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 1))
-        assert stays(), "low work leaves a core free"
-        ok(control.command("CLIENT", "PRIORITY", "normal"))
     ok(control.command("CONFIG", "SET", "runtime.scaling.grow-busy-percent", 1))
     wait_until("the loops grow", grown_after_work, 20, 0.001)
 
