@@ -106,7 +106,7 @@ Status CompressedRdb::ReadHeader() {
   } else {
     codec_ = std::make_unique<ZstdCodec>();
   }
-  input_ = {buffer_.data(), 0};
+  input_ = std::string_view(buffer_).substr(0, 0);  // The codecs want no null pointer.
   return {};
 }
 
