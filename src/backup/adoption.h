@@ -1,5 +1,5 @@
 // Lets an unused node adopt the RDB file or AOF in its folder, as the table in file_ledger.h
-// decides (docs/decisions/117-files-at-a-start.md). The originals are only read.
+// decides. The originals are only read.
 #pragma once
 
 #include <memory>

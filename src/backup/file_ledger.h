@@ -1,5 +1,5 @@
 // Tells where the RDB files and AOFs in a node's folder come from, and has the table that decides
-// what happens to each (docs/decisions/117-files-at-a-start.md).
+// what happens to each.
 #pragma once
 
 #include <cstdint>

@@ -25,7 +25,7 @@ namespace {
 constexpr int64_t kSaverSecondNs = 1'000'000'000;
 constexpr int64_t kSavePointTickMs = 500;
 constexpr int64_t kSaveRetryNs = 5 * kSaverSecondNs;  // As in Redis.
-// One large sync at the end would stall the log's syncs (docs/decisions/036).
+// One large sync at the end would stall the log's syncs.
 constexpr uint64_t kUnsyncedRdbBytesMax = uint64_t{4} << 20;
 
 constexpr char kNotInMemory[] = "storage.backend is memory, so this node stores nothing on disk";

@@ -1,4 +1,4 @@
-// Writes the RDB file of SAVE, BGSAVE and the option `save` (docs/decisions/061).
+// Writes the RDB file of SAVE, BGSAVE and the option `save`.
 //
 // The file is only an export. Durability comes from the log and the checkpoints, and a node that
 // has held data never loads the file, because it may be arbitrarily older than they are.

@@ -1,6 +1,5 @@
 // The replicated state of a cluster's backups: where they are, up to which moment they restore, and
-// when that was last verified (docs/decisions/110-backup-state.md). kiwi-ctl reports each fact only
-// after the storage has confirmed it.
+// when that was last verified. kiwi-ctl reports each fact only after the storage has confirmed it.
 #pragma once
 
 #include <cstdint>

@@ -4,7 +4,7 @@
 //
 // These functions use only exactly rounded operations, in double-double precision. Only one result
 // in many millions is not correctly rounded. They are several times slower than the C library, but
-// far faster than MPFR (docs/decisions/040-libraries.md).
+// far faster than MPFR.
 #pragma once
 
 namespace kiwi {

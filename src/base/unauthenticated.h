@@ -1,6 +1,5 @@
 // Defenses against unauthenticated peers, shared by all ports: delaying login replies, and choosing
-// which connection to evict when there are too many
-// (docs/decisions/079-unauthenticated-connections.md).
+// which connection to evict when there are too many.
 #pragma once
 
 #include <sys/socket.h>

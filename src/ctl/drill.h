@@ -1,6 +1,6 @@
 // A restore drill proves that an archive restores, by doing so in memory (docs/guides/restore.md).
 // It works on periods: a period is a backup and the entries up to the next one. The manifest keeps
-// each period's outcome (docs/decisions/119-drills-by-period.md).
+// each period's outcome.
 #pragma once
 
 #include <cstdint>

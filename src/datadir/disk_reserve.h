@@ -1,4 +1,4 @@
-// Reserves space on the log's disk for recovering from a full disk (docs/decisions/076).
+// Reserves space on the log's disk for recovering from a full disk.
 //
 // A node keeps some disk space allocated, and releases it when its log runs out of space. Until it
 // has regained this reserve, it accepts only writes that add no data, and writes checkpoints to

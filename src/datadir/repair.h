@@ -1,5 +1,5 @@
-// Moves damaged files aside, so that a node can start without them (docs/decisions/049). The files
-// go to quarantine/<number>/ in the data directory. At most two such folders are kept.
+// Moves damaged files aside, so that a node can start without them. The files go to
+// quarantine/<number>/ in the data directory. At most two such folders are kept.
 //
 // The DataLabel records each step of a member's repair, so a crash at any moment is harmless:
 //

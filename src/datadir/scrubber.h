@@ -1,6 +1,6 @@
-// Checks a running node's files, and repairs damage while the data are still in memory
-// (docs/decisions/049). A background thread slowly reads the log, the checkpoint and the mirrored
-// files in repeated passes. It also keeps the log summary up to date.
+// Checks a running node's files, and repairs damage while the data are still in memory. A
+// background thread slowly reads the log, the checkpoint and the mirrored files in repeated passes.
+// It also keeps the log summary up to date.
 //
 // A damaged checkpoint is replaced by a new one. A damaged log is rewritten after a new checkpoint.
 // If that keeps failing, a follower restarts, and repairs itself from its leader (repair.h).

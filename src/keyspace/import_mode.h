@@ -1,6 +1,6 @@
-// Import mode gives one importer the keyspace (docs/decisions/098-import-mode.md). While it lasts,
-// no key or hash field expires, nothing is evicted, and only the importer's connections may write.
-// The mode is stored in a metadata item (metadata.h), so all nodes agree on it at each log index.
+// Import mode gives one importer the keyspace. While it lasts, no key or hash field expires,
+// nothing is evicted, and only the importer's connections may write. The mode is stored in a
+// metadata item (metadata.h), so all nodes agree on it at each log index.
 #pragma once
 
 #include <atomic>

@@ -1,4 +1,4 @@
-// Tells whether a key has changed, for WATCH, MIGRATE and eviction (docs/decisions/109).
+// Tells whether a key has changed, for WATCH, MIGRATE and eviction.
 //
 // A node follows the keys that its own clients watch, for any length of time (KeyWatch). But every
 // node must reach the same verdict on a log record. So the record names the last entry that its

@@ -1,5 +1,5 @@
 // The running checksum of all writes. Nodes that have applied the same log have the same checksum,
-// so a difference proves that their data have diverged (docs/decisions/052-divergence-checks.md).
+// so a difference proves that their data have diverged.
 //
 // The checksum is a sum of hashes, so the order of the changes within an entry does not matter. Add
 // only data that the log fully determines: no replies, access times or memory sizes. Checksums are

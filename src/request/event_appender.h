@@ -1,6 +1,5 @@
 // Appends the durable events of a log record to the streams of their rules, before the record's
-// locks are released (docs/decisions/112-durable-events.md). Each node derives the same entries, so
-// the log does not contain them.
+// locks are released. Each node derives the same entries, so the log does not contain them.
 #pragma once
 
 #include <cstdint>

@@ -1,6 +1,6 @@
 // ONCE makes a write safe to retry: it runs the write unless a receipt shows that it has already
 // run. A receipt is a string key with a TTL, which stores a fingerprint of the request along with
-// the reply (docs/decisions/045-once.md, docs/formats.md).
+// the reply (docs/formats.md).
 #pragma once
 
 #include <cstddef>

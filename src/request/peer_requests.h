@@ -1,6 +1,6 @@
 // The requests with which a client's command reaches the other members, so that a program does not
-// notice that its connections go to different nodes (docs/decisions/097). They travel as
-// peers::PeerCalls, at one of two moments:
+// notice that its connections go to different nodes. They travel as peers::PeerCalls, at one of two
+// moments:
 //
 // - A command such as CLIENT KILL runs on its own node first, and sends the request from its
 //   handler. Its reply is deferred, and BatchRunner::Complete waits for the answers. This also

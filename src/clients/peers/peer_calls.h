@@ -104,7 +104,7 @@ class PeerCalls final : public rpc::Server, public rpc::Client<raft::NodeId> {
   // Returns the bytes that wait to be sent to `to`, so that a sender can pace itself.
   size_t unsent(raft::NodeId to) const { return wire_->Unsent(to, kRpcKind); }
 
-  // --- for clients (docs/decisions/097) ---
+  // --- for clients ---
   // Returns true if a client's command should reach other members.
   bool any() const { return any_.load(std::memory_order_relaxed); }
   // Calls all other members. The round ends with the last reply, or with a conclusive one. A member

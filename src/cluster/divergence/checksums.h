@@ -1,5 +1,5 @@
-// Detects data divergence (docs/decisions/052-divergence-checks.md). Members exchange running
-// checksums of their writes, and each node compares its own checksum with the majority's.
+// Detects data divergence. Members exchange running checksums of their writes, and each node
+// compares its own checksum with the majority's.
 #pragma once
 
 #include <cstdint>

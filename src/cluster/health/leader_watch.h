@@ -1,4 +1,4 @@
-// Replaces a leader that answers heartbeats, but holds up the cluster (docs/decisions/123).
+// Replaces a leader that answers heartbeats, but holds up the cluster.
 //
 // A sick node cannot tell its own faults from those of its peers, so the followers measure. Once in
 // each round, which usually lasts a second, the leader asks the other voters for a report. While

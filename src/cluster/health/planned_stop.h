@@ -1,4 +1,4 @@
-// Decides whether a node may stop without costing the quorum (docs/decisions/126).
+// Decides whether a node may stop without costing the quorum.
 //
 // FindStopObstacle is the rule. `kiwi-ctl ok-to-stop` applies it to the leader's view, and
 // PlannedStop to the view of a node that has received SIGTERM.

@@ -11,7 +11,7 @@
 //   is that of the voter with the smallest container.
 // - While one configured setting needs a higher feature level, all new values wait for that level.
 // - The password in requirepass-file follows the rule for settings, and replaces only the default
-//   user's passwords. A cluster keeps its password when the file is removed (docs/decisions/127).
+//   user's passwords. A cluster keeps its password when the file is removed.
 // - Otherwise, only commands change the users. If members applied the users in their files,
 //   starting one with an old file would revive revoked users. A node without peers does apply its
 //   users at every start. In a sharded cluster, even a shard's only node counts as having peers.

@@ -1,5 +1,4 @@
-// Lets a logged script count the receivers of any channel, alike on every node and in every replay
-// (decision 129).
+// Lets a logged script count the receivers of any channel, alike on every node and in every replay.
 //
 // Each node keeps its view of the subscriptions in a hash table with versioned buckets. The
 // metadata items hold a copy of that table, which may be old or missing. A logged call carries

@@ -1,4 +1,4 @@
-// Compares the source with Kiwi while the source still takes writes (docs/decisions/098).
+// Compares the source with Kiwi while the source still takes writes.
 //
 // The first round reads all keys. The feeds note each key that changes meanwhile, and the next
 // round reads only those. So the rounds get shorter, and the last one, for which writes have

@@ -1,5 +1,5 @@
 // `kiwi-ctl import`: copies all data of Redis or Valkey into a cluster, from its files or from the
-// running server (docs/guides/migrate.md, docs/decisions/062).
+// running server (docs/guides/migrate.md).
 #pragma once
 
 #include <atomic>

@@ -1,5 +1,4 @@
-// The feed for sources that refuse PSYNC, such as managed services and Kvrocks
-// (docs/decisions/089).
+// The feed for sources that refuse PSYNC, such as managed services and Kvrocks.
 //
 // It copies whole keys, found by SCAN. The invalidation messages of CLIENT TRACKING name the keys
 // to copy again. They cover every write except those to a stream's consumer groups and SWAPDB, so

@@ -1,5 +1,4 @@
-// The cluster that receives an import. It is in import mode from Begin to End
-// (docs/decisions/098).
+// The cluster that receives an import. It is in import mode from Begin to End.
 #pragma once
 
 #include <atomic>

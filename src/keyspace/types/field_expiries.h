@@ -1,4 +1,4 @@
-// Expiry times for the fields of a hash (docs/decisions/060-hash-field-expiry.md).
+// Expiry times for the fields of a hash.
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,5 @@
 // A recovery that the operator has agreed to, stored on the nodes so that they finish it whatever
-// happens to kiwi-ctl (docs/decisions/082). It has one part for each shard that it recovers.
+// happens to kiwi-ctl. It has one part for each shard that it recovers.
 //
 // 1. Commit. kiwi-ctl stores the job on the runner of the first part. A part's runner is its first
 //    node. Until then nothing has changed.

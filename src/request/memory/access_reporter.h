@@ -1,5 +1,5 @@
 // Tells the other members which keys this node's clients read, because any node may choose the keys
-// to evict (docs/decisions/024-eviction.md). Reports bypass the log, and may be lost.
+// to evict. Reports bypass the log, and may be lost.
 #pragma once
 
 #include <vector>

@@ -1,6 +1,6 @@
 // Keeps the streams of durable events within a quarter of the memory, and shortens them once their
-// consumers have caught up (docs/decisions/118-unread-events-stay.md). Nodes differ in their
-// memory, so the leader decides, and logs each trim.
+// consumers have caught up. Nodes differ in their memory, so the leader decides, and logs each
+// trim.
 #pragma once
 
 #include <cstdint>

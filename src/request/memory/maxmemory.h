@@ -88,7 +88,7 @@ class MemoryBudget {
 
 // --- eviction ---
 //
-// Evicts keys to stay below maxmemory, following maxmemory-policy (decision 024).
+// Evicts keys to stay below maxmemory, following maxmemory-policy.
 //
 // The node that admits writes chooses the victims from the accesses that it has seen, and logs
 // their removal, so all nodes remove the same keys. A key that changes between the choice and the

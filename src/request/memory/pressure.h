@@ -1,6 +1,5 @@
 // Keeps the process below the memory limit of its container, at which the kernel would kill it.
-// maxmemory cannot do that alone, because it counts neither sparse pages nor buffers
-// (docs/decisions/107-memory-pressure.md).
+// maxmemory cannot do that alone, because it counts neither sparse pages nor buffers.
 //
 //   above 80 %  Free pages are purged, and defragmentation gets a whole core.
 //   above 90 %  Writes that add memory wait, on all members. If defragmentation cannot help, a

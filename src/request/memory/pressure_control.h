@@ -2,7 +2,7 @@
 //
 // The members of a cache also report their capacity: the bytes of data that fit their containers.
 // While the capacities differ, the cache evicts down to the smallest. A member that restarts in a
-// smaller container gets its snapshot only after that (docs/decisions/127).
+// smaller container gets its snapshot only after that.
 #pragma once
 
 #include <cstdint>

@@ -1,6 +1,5 @@
 // Removes expired keys and fields, evicts keys before memory use reaches maxmemory, and drops
-// abandoned uploads (docs/decisions/024-eviction.md). The removals go through the log, so all nodes
-// agree.
+// abandoned uploads. The removals go through the log, so all nodes agree.
 //
 // The Reclaimer works in rounds, each of which proposes a bounded number of removals. While work
 // remains, the next round begins as soon as the previous one is applied.

@@ -120,7 +120,7 @@ class Scorer {
     AddScores(clause, found, weight);
   }
 
-  // Turns the clause's frequencies into scores (docs/decisions/121-search-equivalences.md).
+  // Turns the clause's frequencies into scores (see README.md).
   void AddScores(const Clause& clause, std::span<const DocId> found, double weight) {
     constexpr double kK1 = 1.2;
     constexpr double kB = 0.75;

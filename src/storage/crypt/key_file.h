@@ -1,6 +1,5 @@
-// Edits a key file (docs/decisions/078). No edit destroys a key: a retired key moves to a second
-// file, which nodes do not read. Each edit is atomic, is durable when it returns, and preserves
-// comments.
+// Edits a key file. No edit destroys a key: a retired key moves to a second file, which nodes do
+// not read. Each edit is atomic, is durable when it returns, and preserves comments.
 #pragma once
 
 #include <memory>

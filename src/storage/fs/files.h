@@ -21,7 +21,7 @@ class FileWriter {
   virtual Status Append(std::string_view bytes) = 0;  // Errors: kNoSpace, kIo.
   virtual Status Sync() = 0;
   // Syncs if a lot has been appended since the last sync, so it may block. Call it regularly,
-  // because one large sync at the end would stall all other syncs on the disk (docs/decisions/036).
+  // because one large sync at the end would stall all other syncs on the disk.
   virtual Status SyncPart() { return {}; }
 };
 

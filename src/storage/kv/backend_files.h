@@ -1,8 +1,8 @@
-// Implements Files on top of a storage backend (docs/decisions/054). Each file is stored as 128 KB
-// rows in a database of its own, in a subfolder. Under the file's own name there is only a small
-// plain file, called the link, which holds the names of the engine and the subfolder. Replacing a
-// file renames its link and deletes the old subfolder. As a result, the space is freed at once, and
-// a new file never depends on a damaged or failed database.
+// Implements Files on top of a storage backend. Each file is stored as 128 KB rows in a database of
+// its own, in a subfolder. Under the file's own name there is only a small plain file, called the
+// link, which holds the names of the engine and the subfolder. Replacing a file renames its link
+// and deletes the old subfolder. As a result, the space is freed at once, and a new file never
+// depends on a damaged or failed database.
 #pragma once
 
 #include <memory>
