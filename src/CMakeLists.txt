@@ -4,7 +4,7 @@ set(common_headers
   <string_view> <thread> <unordered_map> <unordered_set> <utility> <variant> <vector> <spdlog/fmt/fmt.h>)
 
 # Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
-# them in batches, so their private names must differ (docs/decisions/022).
+# them in batches, so their private names must differ.
 function(kiwi_add_sources target folder)
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${folder}/*.cc)
   list(FILTER sources EXCLUDE REGEX "[/_]main\\.cc$")
@@ -22,7 +22,7 @@ set(off_path_options $<$<CONFIG:Debug>:-O0> $<$<CONFIG:RelWithDebInfo>:-Og>)
 # kiwi_library(<folder> [OFF_PATH] LIBRARIES <target>...)
 #
 # Defines the static library kiwi_<folder>. OFF_PATH marks a folder that is not on the path of a command. Except in the
-# release build, it is optimised less, which halves its compile time (docs/decisions/022).
+# release build, it is optimised less, which halves its compile time.
 function(kiwi_library folder)
   cmake_parse_arguments(ARG "OFF_PATH" "" "LIBRARIES" ${ARGN})
   set(name kiwi_${folder})

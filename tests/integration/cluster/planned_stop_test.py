@@ -1,4 +1,4 @@
-"""No planned stop costs the quorum: kiwi-ctl ok-to-stop and raft.shutdown-wait (decision 126)."""
+"""No planned stop costs the quorum: kiwi-ctl ok-to-stop and raft.shutdown-wait."""
 import signal
 import subprocess
 

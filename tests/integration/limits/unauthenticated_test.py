@@ -1,6 +1,6 @@
 """Unauthenticated connections can guess passwords only slowly, and displace nobody.
 
-See docs/decisions/079-unauthenticated-connections.md.
+See "Failed logins" in src/base/README.md.
 """
 import contextlib
 import socket

@@ -1,4 +1,4 @@
-"""Checks the four bounds of docs/decisions/091-checked-bounds.md for every command and every type of value.
+"""Checks the four bounds of README.md for every command and every type of value.
 
 tests/fuzz/script_fuzz.cc does the same for Lua. To run a part, give --cell a regular expression for the names that a
 failure prints, as in --suite=stress --cell='^hgetex/once/'.

@@ -1,4 +1,4 @@
-"""A recovery is a job that the nodes store and finish, whatever happens to kiwi-ctl (docs/decisions/082)."""
+"""A recovery is a job that the nodes store and finish, whatever happens to kiwi-ctl."""
 import contextlib
 import os
 import pathlib
