@@ -33,11 +33,13 @@ inline size_t VarintLength(uint64_t v) {
 }
 
 inline void PutVarint(std::string* out, uint64_t v) {
+  if (v < 0x80) return out->push_back(static_cast<char>(v));
   char buf[kMaxVarint64Bytes];
   out->append(buf, static_cast<size_t>(EncodeVarint(buf, v) - buf));
 }
 
-inline bool GetVarint(std::string_view* in, uint64_t* v) {
+// The general case of GetVarint, which is small enough to be inlined without it.
+[[gnu::noinline]] inline bool GetLongVarint(std::string_view* in, uint64_t* v) {
   uint64_t result = 0;
   const size_t limit = in->size() < kMaxVarint64Bytes ? in->size() : kMaxVarint64Bytes;
   for (size_t i = 0; i < limit; ++i) {
@@ -51,6 +53,13 @@ inline bool GetVarint(std::string_view* in, uint64_t* v) {
     }
   }
   return false;
+}
+
+inline bool GetVarint(std::string_view* in, uint64_t* v) {
+  if (in->empty() || static_cast<unsigned char>(in->front()) >= 0x80) return GetLongVarint(in, v);
+  *v = static_cast<unsigned char>(in->front());
+  in->remove_prefix(1);
+  return true;
 }
 
 // Maps small magnitudes of either sign to small unsigned numbers.

@@ -58,8 +58,7 @@ Message Draw(Input& in, Term term) {
     }
   }
   if (m.type == MessageType::kSnapshot) {
-    m.snapshot = {in.Number(), in.Number(), {}};
-    m.snapshot.membership.voters = {1, 2, 3};
+    m.set_snapshot({in.Number(), in.Number(), {.voters = {1, 2, 3}}});
   }
   return m;
 }

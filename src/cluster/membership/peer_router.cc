@@ -48,12 +48,12 @@ PeerRouter::PeerRouter(const ClusterOptions* options, const Collaborators& colla
 
 // --- raft::Peers ---
 
-void PeerRouter::Send(raft::Message message) {
+void PeerRouter::Send(const raft::Message& message) {
   // Send only responses to a peer that has a newer membership, so that this node never counts the
   // peer's votes or acknowledgements. The peer's log may differ from that of the member that this
   // node knows under the same id.
   if (IsLeaderOrCandidateMessage(message.type) && parts_.addresses->IsNewer(message.to)) return;
-  parts_.transport->Send(std::move(message));
+  parts_.transport->Send(message);
 }
 
 void PeerRouter::SendSnapshot(raft::Message message) { parts_.snapshots->Send(std::move(message)); }

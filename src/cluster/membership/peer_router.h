@@ -56,7 +56,7 @@ class PeerRouter final : public raft::Peers,
   void SetSnapshotGate(SnapshotGate gate) { snapshot_gate_ = std::move(gate); }
 
   // --- raft::Peers ---
-  void Send(raft::Message message) override;
+  void Send(const raft::Message& message) override;
   void Flush() override { parts_.transport->FlushData(); }
   void SendSnapshot(raft::Message message) override;
   Status Forward(raft::NodeId leader, std::string proposals) override;

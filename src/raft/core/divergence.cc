@@ -22,7 +22,7 @@ bool Core::ConflictsWithCommitted(const Message& m) const {
   const auto differs = [this](LogIndex index, Term term) {
     return index <= commit_ && log_.TermAt(index).value_or(term) != term;
   };
-  if (m.type == MessageType::kSnapshot) return differs(m.snapshot.index, m.snapshot.term);
+  if (m.type == MessageType::kSnapshot) return differs(m.snapshot().index, m.snapshot().term);
   if (differs(m.index, m.log_term)) return true;
   for (const Entry& e : m.entries) {
     if (e.index > commit_) break;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
+#include <span>
 #include <utility>
 
 #include "base/coding.h"
@@ -53,13 +54,6 @@ Result<std::string_view> BodyOf(std::string_view bytes, char version, const char
   return covered.substr(1);
 }
 
-void PutEntryBody(const Entry& e, std::string* out) {
-  PutVarint(out, e.term);
-  PutVarint(out, e.index);
-  out->push_back(static_cast<char>(e.type));
-  PutLengthPrefixed(out, e.bytes());
-}
-
 bool GetEntryBody(std::string_view* in, Entry* e) {
   uint8_t type = 0;
   std::string_view data;
@@ -76,7 +70,39 @@ bool NamesCompacted(MessageType type) {
   return type == MessageType::kAppend || type == MessageType::kHeartbeat;
 }
 
+void PutMessage(const Message& m, std::span<const Entry> entries, std::string* out) {
+  const size_t begin = out->size();
+  const bool has_snapshot = m.snapshot_meta != nullptr;
+  out->push_back(kMessageVersion);
+  out->push_back(static_cast<char>(m.type));
+  uint8_t flags = has_snapshot ? kFlagSnapshot : 0;
+  if (m.apply_lag_ms != 0) flags |= kFlagApplyLag;
+  for (const auto& [bit, field] : kMessageFlags) {
+    if (m.*field) flags |= bit;
+  }
+  out->push_back(static_cast<char>(flags));
+  for (uint64_t v : {m.from, m.to, m.term, m.index, m.log_term, m.commit, m.reject_hint, m.context,
+                     m.promise_ms}) {
+    PutVarint(out, v);
+  }
+  if (m.type == MessageType::kVoteResponse) PutVarint(out, m.clock_us);
+  if (NamesCompacted(m.type)) PutVarint(out, m.compacted);
+  if (m.apply_lag_ms != 0) PutFixed(out, m.apply_lag_ms);
+  if (has_snapshot) Put(out, m.snapshot());
+  PutVarint(out, entries.size());
+  for (const Entry& e : entries) {
+    EncodeEntryHead(e, out);
+    out->append(e.bytes());
+  }
+  PutChecksum(out, begin);
+}
+
 }  // namespace
+
+const SnapshotMeta& Message::snapshot() const {
+  static const SnapshotMeta kNone;
+  return snapshot_meta != nullptr ? *snapshot_meta : kNone;
+}
 
 bool Member::Valid() const {
   const auto is_port = [](int port) { return port >= 0 && port <= UINT16_MAX; };
@@ -104,29 +130,16 @@ Result<ConfChange> DecodeConfChange(std::string_view bytes) {
   return *std::move(change);
 }
 
-void EncodeMessage(const Message& m, std::string* out) {
-  const size_t begin = out->size();
-  const bool has_snapshot = m.snapshot != SnapshotMeta{};
-  out->push_back(kMessageVersion);
-  out->push_back(static_cast<char>(m.type));
-  uint8_t flags = has_snapshot ? kFlagSnapshot : 0;
-  if (m.apply_lag_ms != 0) flags |= kFlagApplyLag;
-  for (const auto& [bit, field] : kMessageFlags) {
-    if (m.*field) flags |= bit;
-  }
-  out->push_back(static_cast<char>(flags));
-  for (uint64_t v : {m.from, m.to, m.term, m.index, m.log_term, m.commit, m.reject_hint, m.context,
-                     m.promise_ms}) {
-    PutVarint(out, v);
-  }
-  if (m.type == MessageType::kVoteResponse) PutVarint(out, m.clock_us);
-  if (NamesCompacted(m.type)) PutVarint(out, m.compacted);
-  if (m.apply_lag_ms != 0) PutFixed(out, m.apply_lag_ms);
-  if (has_snapshot) Put(out, m.snapshot);
-  PutVarint(out, m.entries.size());
-  for (const Entry& e : m.entries) PutEntryBody(e, out);
-  PutChecksum(out, begin);
+void EncodeEntryHead(const Entry& e, std::string* out) {
+  PutVarint(out, e.term);
+  PutVarint(out, e.index);
+  out->push_back(static_cast<char>(e.type));
+  PutVarint(out, e.bytes().size());
 }
+
+void EncodeMessage(const Message& m, std::string* out) { PutMessage(m, m.entries, out); }
+
+void EncodeMessageHead(const Message& m, std::string* out) { PutMessage(m, {}, out); }
 
 Result<Message> DecodeMessage(std::string_view bytes) {
   constexpr const char* kWhat = "a Raft message";
@@ -151,7 +164,11 @@ Result<Message> DecodeMessage(std::string_view bytes) {
   if (NamesCompacted(m.type) && !GetVarint(&in, &m.compacted)) return Corrupt(kWhat);
   if ((flags & kFlagApplyLag) != 0 && (!GetFixed(&in, &m.apply_lag_ms) || m.apply_lag_ms == 0))
     return Corrupt(kWhat);
-  if ((flags & kFlagSnapshot) != 0 && !Get(&in, &m.snapshot)) return Corrupt(kWhat);
+  if ((flags & kFlagSnapshot) != 0) {
+    SnapshotMeta meta;
+    if (!Get(&in, &meta)) return Corrupt(kWhat);
+    m.set_snapshot(std::move(meta));
+  }
   uint64_t count = 0;
   if (!GetVarint(&in, &count) || count > in.size() / kEntryBytesMin) return Corrupt(kWhat);
   m.entries.resize(count);

@@ -2,9 +2,11 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <tuple>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -52,7 +54,8 @@ struct Message {
   Term log_term = 0;
   LogIndex commit = 0;  // in a kReadIndexResponse with a lease: the leader's last index
   std::vector<Entry> entries;
-  SnapshotMeta snapshot;
+  // kSnapshot. A pointer, because every message is moved several times. See snapshot().
+  std::shared_ptr<const SnapshotMeta> snapshot_meta;
   bool reject = false;       // in kHeartbeatResponse: the follower has diverged
   LogIndex reject_hint = 0;  // with reject: the next index to probe
   // Depends on the type: a read token, a heartbeat round, the target of kTransferLeader, or a
@@ -80,6 +83,12 @@ struct Message {
   // kAppendResponse, kHeartbeatResponse: how long the follower's oldest committed entry has waited
   // for its apply to begin. Only the hosts set and read it (raft/node/log_window.h).
   uint32_t apply_lag_ms = 0;
+
+  // Returns an empty SnapshotMeta if the message has none.
+  const SnapshotMeta& snapshot() const;
+  void set_snapshot(SnapshotMeta meta) {
+    snapshot_meta = std::make_shared<const SnapshotMeta>(std::move(meta));
+  }
 };
 
 enum class ConfChangeType : uint8_t {
@@ -127,6 +136,10 @@ Result<ConfChange> DecodeConfChange(std::string_view bytes);
 
 // Appends one message to *out.
 void EncodeMessage(const Message& message, std::string* out);
+// Works like EncodeMessage, but as if the message had no entries.
+void EncodeMessageHead(const Message& message, std::string* out);
+// Appends everything of an entry that precedes its payload.
+void EncodeEntryHead(const Entry& entry, std::string* out);
 // Decodes exactly one message, and copies its payloads. Returns kSerialization for an unknown
 // format version, and kCorruption for any other defect.
 Result<Message> DecodeMessage(std::string_view bytes);

@@ -173,7 +173,7 @@ void Core::SendSnapshot(Progress& pr) {
   Message m;
   m.type = MessageType::kSnapshot;
   m.to = pr.id;
-  m.snapshot = std::move(*meta);
+  m.set_snapshot(std::move(*meta));
   Send(std::move(m));
 }
 
@@ -337,7 +337,7 @@ void Core::HandleHeartbeat(const Message& m) {
 }
 
 void Core::HandleSnapshot(const Message& m) {
-  const SnapshotMeta& meta = m.snapshot;
+  const SnapshotMeta& meta = m.snapshot();
   if (ConflictsWithCommitted(m)) diverged_ = true;
   if (diverged_) return AckCommitted(m.from);
   const bool stale = meta.index <= commit_ && !KIWI_MUTANT(kSnapshotRegress);

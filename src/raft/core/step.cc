@@ -31,7 +31,7 @@ Status Core::Check(const Message& m) const {
     return Malformed("wrong sender or target");
   if (m.term == 0) return Malformed("no term");
   // No real cluster reaches kCounterMax, and arithmetic on larger terms or indexes could overflow.
-  if (m.term > kCounterMax || m.index > kCounterMax || m.snapshot.index > kCounterMax) {
+  if (m.term > kCounterMax || m.index > kCounterMax || m.snapshot().index > kCounterMax) {
     return Malformed("an impossible term or index");
   }
   if (m.type == MessageType::kAppend) {
@@ -46,10 +46,10 @@ Status Core::Check(const Message& m) const {
     }
   }
   if (m.type == MessageType::kSnapshot) {
-    if (m.snapshot.index == 0 || m.snapshot.term == 0 || m.snapshot.term > m.term) {
+    if (m.snapshot().index == 0 || m.snapshot().term == 0 || m.snapshot().term > m.term) {
       return Malformed("a snapshot of nothing");
     }
-    if (m.snapshot.membership.voters.empty() || !CheckMembership(m.snapshot.membership).ok()) {
+    if (m.snapshot().membership.voters.empty() || !CheckMembership(m.snapshot().membership).ok()) {
       return Malformed("a snapshot with an impossible membership");
     }
   }

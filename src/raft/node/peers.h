@@ -18,7 +18,7 @@ class Peers {
  public:
   virtual ~Peers() = default;
   // Sends a Raft message, which may be lost.
-  virtual void Send(Message message) = 0;
+  virtual void Send(const Message& message) = 0;
   // Sends the queued appends, acknowledgements and forwarded proposals now, if this thread would
   // otherwise do so later. Not called under the node's locks.
   virtual void Flush() {}

@@ -178,7 +178,7 @@ Status SnapshotSender::Open(Outgoing* out) {
   // since.
   if (out->reader && out->reader->meta().index + 1 < host_->FirstIndex()) out->reader.reset();
   if (out->reader) return {};
-  KIWI_RETURN_IF_ERROR(host_->ProvideCheckpoint(out->message.to, out->message.snapshot.index));
+  KIWI_RETURN_IF_ERROR(host_->ProvideCheckpoint(out->message.to, out->message.snapshot().index));
   KIWI_ASSIGN_OR_RETURN(out->reader, machine_->OpenSnapshot(kSnapshotChunkBytes));
   out->appended_at_open = host_->AppendedBytes();
   out->started_unix_ms = out->progressed_unix_ms = clock_->WallMs();
@@ -197,7 +197,7 @@ void SnapshotSender::SendBegin(NodeId peer, Outgoing* out) {
     return;
   }
   out->stream = {out->reader->id(), ++attempts_};
-  out->message.snapshot = out->reader->meta();
+  out->message.set_snapshot(out->reader->meta());
   out->phase = Phase::kBegun;
   out->due_ms = NowMs() + options_.ack_timeout_ms;
   const uint64_t size = out->reader->estimated_bytes();
@@ -208,7 +208,7 @@ void SnapshotSender::SendBegin(NodeId peer, Outgoing* out) {
     return;
   }
   KIWI_LOG(kInfo, "offering a snapshot peer={} index={} bytes={}", peer,
-           out->message.snapshot.index, size);
+           out->message.snapshot().index, size);
 }
 
 bool SnapshotSender::FallsBehindLog(const Outgoing& out) const {
@@ -401,7 +401,7 @@ void SnapshotSender::OnBroken(NodeId peer, const Status& why) {
 void SnapshotSender::Succeeded(NodeId peer) {
   const auto it = peers_.find(peer);
   KIWI_LOG(kInfo, "snapshot sent peer={} index={} bytes={}", peer,
-           it->second.message.snapshot.index, it->second.acked);
+           it->second.message.snapshot().index, it->second.acked);
   peers_.erase(it);
   host_->ReportSnapshot(peer, true);
 }
@@ -564,7 +564,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
   }
   const bool resumed = incoming_.stage && incoming_.from == from &&
                        incoming_.stream.id == request.stream.id &&
-                       incoming_.message.snapshot == request.message.snapshot;
+                       incoming_.message.snapshot() == request.message.snapshot();
   if (!resumed) {
     incoming_ = {};  // Drop the old SnapshotStage first: only one may exist.
     auto stage = machine_->StageSnapshot();
@@ -584,7 +584,7 @@ void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
   incoming_.asked_again = false;
   incoming_.heard_ms = NowMs();
   KIWI_LOG(kInfo, "receiving a snapshot peer={} index={} bytes={} position={}", from,
-           incoming_.message.snapshot.index, incoming_.estimated_bytes,
+           incoming_.message.snapshot().index, incoming_.estimated_bytes,
            incoming_.stage->position());
   Answer(SnapshotAckState::kAccepted);
 }
@@ -628,7 +628,7 @@ void SnapshotReceiver::OnChunk(NodeId from, const SnapshotRequest& request) {
 
 Status SnapshotReceiver::CheckFirst() const {
   if (incoming_.stage->id() == incoming_.stream.id &&
-      incoming_.stage->meta() == incoming_.message.snapshot) {
+      incoming_.stage->meta() == incoming_.message.snapshot()) {
     return {};
   }
   return {StatusCode::kCorruption, "the data do not belong to the snapshot that was offered"};
@@ -648,7 +648,7 @@ void SnapshotReceiver::AskAgain() {
 void SnapshotReceiver::Finish() {
   Answer(SnapshotAckState::kFinishing);
   KIWI_LOG(kInfo, "snapshot arrived, checking it peer={} index={} bytes={}", incoming_.from,
-           incoming_.message.snapshot.index, incoming_.stage->position());
+           incoming_.message.snapshot().index, incoming_.stage->position());
   int64_t reported_ms = NowMs();
   Status status = incoming_.stage->Finish([&] {
     if (NowMs() - reported_ms < kCheckReportIntervalMs) return;
@@ -663,7 +663,7 @@ void SnapshotReceiver::Finish() {
     return;
   }
   KIWI_LOG(kInfo, "snapshot checked peer={} index={}", incoming_.from,
-           incoming_.message.snapshot.index);
+           incoming_.message.snapshot().index);
   done_from_ = incoming_.from;
   done_id_ = incoming_.stream.id;
   Answer(SnapshotAckState::kDone);
@@ -673,7 +673,7 @@ void SnapshotReceiver::Finish() {
 void SnapshotReceiver::Fail(const Status& why) {
   KIWI_LOG(kWarn,
            "cannot receive a snapshot, the leader will send it again peer={} index={} error=\"{}\"",
-           incoming_.from, incoming_.message.snapshot.index, why.ToString());
+           incoming_.from, incoming_.message.snapshot().index, why.ToString());
   Answer(SnapshotAckState::kFailed, why.ToString());
   incoming_ = {};
 }
@@ -696,7 +696,7 @@ int64_t SnapshotReceiver::Poll() {
   KIWI_LOG(
       kWarn,
       "gave up an incomplete snapshot: its sender has stopped sending peer={} index={} position={}",
-      incoming_.from, incoming_.message.snapshot.index, incoming_.stage->position());
+      incoming_.from, incoming_.message.snapshot().index, incoming_.stage->position());
   incoming_ = {};
   return kForever;
 }

@@ -87,7 +87,7 @@ class SnapshotHost {
   // Returns the total size of the entries that this process has appended to the log.
   virtual uint64_t AppendedBytes() = 0;
   // Passes a received snapshot to the host. SnapshotStage::Finish has succeeded, and
-  // message.snapshot == stage->meta(). If the host returns ok, it must pass `message` to the core
+  // message.snapshot() == stage->meta(). If the host returns ok, it must pass `message` to the core
   // before any later message from the same leader, because that leader now sends the entries after
   // the snapshot. An error means that the snapshot is not wanted; the sender starts a new stream
   // next time.

@@ -8,6 +8,7 @@
 
 #include "base/coding.h"
 #include "base/hash.h"
+#include "raft/core/message.h"
 
 namespace kiwi::raft {
 
@@ -44,11 +45,18 @@ std::string_view FrameHeader::Finish() {
   return {bytes_, kFrameHeaderBytes};
 }
 
+void AppendFrame(const Frame& frame, FunctionRef<void()> append_payload, std::string* out) {
+  const size_t begin = out->size();
+  out->append(kFrameHeaderBytes, '\0');
+  append_payload();
+  const std::string_view payload = std::string_view(*out).substr(begin + kFrameHeaderBytes);
+  FrameHeader header(frame, payload.size());
+  header.Cover(payload);
+  header.Finish().copy(out->data() + begin, kFrameHeaderBytes);
+}
+
 void AppendFrame(const Frame& frame, std::string* out) {
-  FrameHeader header(frame, frame.payload.size());
-  header.Cover(frame.payload);
-  out->append(header.Finish());
-  out->append(frame.payload);
+  AppendFrame(frame, [&] { out->append(frame.payload); }, out);
 }
 
 Result<ParsedFrame> ParseFrame(std::string_view in, size_t payload_bytes_max) {
@@ -144,10 +152,7 @@ EntriesBody::EntriesBody(const std::vector<Entry>& entries, const BodyOptions& o
   std::string pending;
   for (const Entry& e : entries) {
     const std::string_view data = e.bytes();
-    PutVarint(&pending, e.term);
-    PutVarint(&pending, e.index);
-    pending.push_back(static_cast<char>(e.type));
-    PutVarint(&pending, data.size());
+    EncodeEntryHead(e, &pending);
     if (data.size() < kSliceBytes) {
       pending.append(data);
       continue;

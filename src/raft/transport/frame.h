@@ -11,6 +11,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "raft/core/types.h"
 
@@ -66,6 +67,8 @@ class FrameHeader {
 };
 
 void AppendFrame(const Frame& frame, std::string* out);
+// Works like AppendFrame, for a payload that `append_payload` appends to *out.
+void AppendFrame(const Frame& frame, FunctionRef<void()> append_payload, std::string* out);
 
 struct ParsedFrame {
   size_t bytes = 0;   // the frame's size in the input; 0 if the frame is incomplete

@@ -116,7 +116,7 @@ bool Link::WantsPump() {
 }
 
 void Link::Pump() {
-  if (!established() || queue_ == nullptr) return;
+  if (!established() || queue_ == nullptr || !queue_->marked()) return;
   const size_t before = connection_->unsent_bytes();
   const size_t done = queue_->Pump(*connection_, options_.socket_backlog_bytes, &window_);
   const size_t bytes = connection_->unsent_bytes() - before;

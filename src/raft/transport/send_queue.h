@@ -1,9 +1,13 @@
 // Messages waiting to be sent on one connection, in two FIFO queues (lanes) of different priority.
 // Any thread adds messages; the connection's loop sends their frames. The high lane goes first, but
 // after each megabyte one frame of the low lane is sent.
+//
+// A small message is encoded at once, behind the frames that already wait in its lane. A large body
+// is framed and compressed piece by piece on the loop, as the connection takes it.
 #pragma once
 
 #include <algorithm>
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -13,9 +17,11 @@
 #include <optional>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/clock.h"
 #include "base/fault/link_faults.h"
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "net/connection.h"
@@ -131,7 +137,7 @@ class SendQueue {
 
   // --- For any thread ---
   // Returns kBusy if a limit is exceeded, and kNetwork if the connection is closed.
-  Status Push(Message message, const fault::LinkVerdict& verdict);
+  Status Push(const Message& message, const fault::LinkVerdict& verdict);
   Status Push(ServiceKind kind, std::string payload, const fault::LinkVerdict& verdict);
   Status Push(ServiceKind kind, std::shared_ptr<const std::string> payload,
               const fault::LinkVerdict& verdict);
@@ -144,59 +150,62 @@ class SendQueue {
   // number of completely sent messages.
   size_t Pump(net::Connection& connection, size_t backlog, SendWindow* window);
   bool HasFrames(const SendWindow& window);  // true if Pump would send something
+  // Returns false if Pump has nothing to send or to wait for. Takes no lock.
+  bool marked() const { return marked_.load(std::memory_order_acquire); }
 
  private:
+  // Whole frames, of which the last may begin a large message. `entries` or `payload` is its body.
   struct Item {
     Lane lane = Lane::kHigh;
-    bool is_message = false;
+    std::string frames = {};
+    std::vector<Entry> entries = {};
     ServiceKind kind = 0;
-    Message message;
-    std::shared_ptr<const std::string> payload;
-    size_t bytes = 0;  // size charged against the lane's byte limit
+    std::shared_ptr<const std::string> payload = {};
+    size_t messages = 0;
+    size_t bytes = 0;  // The part of LaneState::bytes.
+
+    bool has_body() const { return !entries.empty() || payload != nullptr; }
   };
   struct LaneState {
     std::deque<Item> items;
-    size_t bytes = 0;  // includes delayed items and the rest of the item being sent
-    size_t count = 0;
+    // These include delayed items, and the rest of the item being sent.
+    size_t bytes = 0;
+    size_t count = 0;  // of messages
   };
   // The item being sent. Used only by the loop.
   struct Cursor {
-    bool active = false;
-    size_t bytes_left = 0;  // unsent part of the size charged against the lane's byte limit
+    Item item;  // Has no messages while the lane sends nothing.
     std::shared_ptr<EntriesBody> body;
-    size_t frame = 0;
-    ServiceKind kind = 0;
-    std::shared_ptr<const std::string> payload;  // set only for a service message
-    size_t offset = 0;
+    size_t position = 0;  // The next frame of `body`, or the offset in the item's payload.
     bool compress = false;
   };
-
   // A kCommit that waits for an append to supersede it.
   struct DelayedCommit {
-    Item item;
+    Message message;
     fault::LinkVerdict verdict;
     int64_t due_ns = 0;
   };
-
-  static Lane LaneOf(const Message& message);
-  Status Add(Item item, const fault::LinkVerdict& verdict) KIWI_REQUIRES(mu_);
-  // Moves the delayed items whose time has come to their lanes.
-  void ReleaseDue(net::Loop& loop) KIWI_EXCLUDES(mu_);
-  bool Open(Lane lane, const SendWindow& window) const {
-    return !window.Full() || (lane == Lane::kHigh && !options_.window_for_high);
-  }
-  // Makes the lane's Cursor point to an item to send. Returns false if there is none.
-  bool Next(Lane lane);
-  void Begin(Cursor& cursor, Item item);
   // A frame's size on the wire, and its size before compression.
   struct Emitted {
     size_t bytes = 0;
     size_t raw_bytes = 0;
     bool done = false;  // this was the item's last frame
   };
-  Emitted EmitMessageFrame(Cursor& cursor, net::Connection& connection);
-  Emitted EmitServiceFrame(Lane lane, Cursor& cursor, net::Connection& connection);
-  void Sent(Lane lane, Cursor& cursor, size_t bytes, bool done);
+
+  bool IsSmall(size_t bytes) const;
+  Status AddMessage(const Message& message, const fault::LinkVerdict& verdict) KIWI_REQUIRES(mu_);
+  // Queues one message, which `fill` adds to an item without a body.
+  Status Add(Lane lane, size_t bytes, const fault::LinkVerdict& verdict,
+             FunctionRef<void(Item&)> fill) KIWI_REQUIRES(mu_);
+  // Moves the delayed messages whose time has come to their lanes.
+  void ReleaseDue(net::Loop& loop) KIWI_REQUIRES(mu_);
+  bool CanSend(Lane lane, const SendWindow& window) const KIWI_REQUIRES(mu_);
+  // Returns the cursor of the lane whose turn it is, or null if no lane can send.
+  Cursor* Next(const SendWindow& window) KIWI_REQUIRES(mu_);
+  // Writes the item's whole frames, or else the next frame of its body.
+  Emitted Emit(Cursor& cursor, net::Connection& connection);
+  static Emitted EmitEntriesFrame(Cursor& cursor, net::Connection& connection);
+  Emitted EmitServiceFrame(Cursor& cursor, net::Connection& connection);
 
   const SendQueueOptions options_;
   BodyCache* const bodies_;
@@ -206,10 +215,10 @@ class SendQueue {
   LaneState lanes_[2] KIWI_GUARDED_BY(mu_);
   DelayLine<Item> held_ KIWI_GUARDED_BY(mu_);
   std::optional<DelayedCommit> delayed_commit_ KIWI_GUARDED_BY(mu_);
+  std::atomic<bool> marked_{false};  // Written under mu_.
 
   // --- the loop's thread ---
   Cursor cursors_[2];
-  std::string head_;          // header of the current message
   size_t high_in_a_row_ = 0;  // bytes sent from the high lane since the last low-lane frame
   std::string packed_;
 };

@@ -80,7 +80,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   int port() const;
   void SetGroup(Group group);
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id, LogIndex membership);
-  void Send(Message message);
+  void Send(const Message& message);
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   size_t service_unsent(NodeId to, ServiceKind kind) const;
   void FlushData();
@@ -335,10 +335,9 @@ void Transport::Impl::UnknownPeer(NodeId id) {
   own_loop_.Wake();
 }
 
-void Transport::Impl::Send(Message message) {
+void Transport::Impl::Send(const Message& message) {
   const NodeId to = message.to;
   if (to == options_.self || to == kNoNode) return;
-  if (message.from == kNoNode) message.from = options_.self;
   const std::shared_ptr<Peer> peer = FindPeer(to);
   if (peer == nullptr) return UnknownPeer(to);
   // A leader that cannot replicate must not keep its followers from electing another one.
@@ -361,7 +360,7 @@ void Transport::Impl::Send(Message message) {
     status = Status(StatusCode::kNetwork, "not connected");
   } else {
     if (verdict.duplicate) status = queue->Push(message, verdict);
-    if (status.ok()) status = queue->Push(std::move(message), verdict);
+    if (status.ok()) status = queue->Push(message, verdict);
   }
   if (status.ok()) return WakeFor(data);
   peer->counters->messages_dropped.fetch_add(1, std::memory_order_relaxed);
@@ -455,7 +454,7 @@ void Transport::SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id,
                          LogIndex membership) {
   impl_->SetPeers(peers, last_id, membership);
 }
-void Transport::Send(Message message) { impl_->Send(std::move(message)); }
+void Transport::Send(const Message& message) { impl_->Send(message); }
 Status Transport::SendService(NodeId to, ServiceKind kind, std::string payload) {
   return impl_->SendService(to, kind, std::move(payload));
 }

@@ -281,10 +281,10 @@ class Transport {
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id = kNoNode,
                 LogIndex membership = 0);
 
-  // Never blocks. A message is dropped if its peer is unknown or not connected, or if a queue is
-  // full; then OnUnreachable or OnDataDropped follows. A message for which UsesEitherLink is true
-  // takes the data link while that is up.
-  void Send(Message message);
+  // `message.from` must be this node. Never blocks. A message is dropped if its peer is unknown or
+  // not connected, or if a queue is full; then OnUnreachable or OnDataDropped follows. A message
+  // for which UsesEitherLink is true takes the data link while that is up.
+  void Send(const Message& message);
   // Queues a service message. If this returns ok, either the message arrives, in order with other
   // messages of the same priority, or OnServiceDown or OnDataDown is called. An error means that it
   // was not sent: kBusy (the queue is full), kNetwork (the stream is not connected), or

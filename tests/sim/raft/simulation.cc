@@ -231,7 +231,7 @@ void Simulation::SendFrom(Node& node, Message message) {
   if (message.type == raft::MessageType::kSnapshot) {
     ++report_.snapshots_sent;
     // The host sends its last checkpoint. The transfer fails if a newer one has superseded it.
-    if (node.checkpoint != nullptr && node.checkpoint->applied == message.snapshot.index) {
+    if (node.checkpoint != nullptr && node.checkpoint->applied == message.snapshot().index) {
       state = node.checkpoint;
     } else {
       ++report_.snapshots_failed;
@@ -322,7 +322,7 @@ void Simulation::Deliver(uint32_t slot) {
   }
   CatchUp(*to);
   if (!to->up) return;
-  if (snapshot) to->staged[{f.message.snapshot.index, f.message.snapshot.term}] = f.state;
+  if (snapshot) to->staged[{f.message.snapshot().index, f.message.snapshot().term}] = f.state;
   const Status status = to->raw->Step(std::move(f.message));
   if (!status.ok()) throw Violation("step: " + status.ToString());
   AfterStep(*to);

@@ -59,7 +59,7 @@ Message SampleMessage() {
   m.promise_ms = 270;
   m.context = 1ULL << 63;
   m.force = true;
-  m.snapshot = {30, 10, SampleConf()};
+  m.set_snapshot({30, 10, SampleConf()});
   m.entries.push_back({.term = 11, .index = 35, .data = nullptr});
   m.entries.push_back({.term = 12,
                        .index = 36,
@@ -84,7 +84,7 @@ TEST(CodecTest, RoundTripsMessages) {
   EXPECT_EQ(back->to, m.to);
   EXPECT_EQ(back->context, m.context);
   EXPECT_EQ(back->promise_ms, m.promise_ms);
-  EXPECT_EQ(back->snapshot, m.snapshot);
+  EXPECT_EQ(back->snapshot(), m.snapshot());
   EXPECT_TRUE(back->reject && back->force);
   ASSERT_EQ(back->entries.size(), 3u);
   EXPECT_EQ(back->entries[1].type, EntryType::kConfChange);

@@ -125,11 +125,12 @@ TEST_F(DivergenceTest, FollowerKeepsItsData) {
   EXPECT_EQ(snapshots_, 0);
   EXPECT_EQ(leader_.core->GetProgress()[1].state, "diverged");
   EXPECT_FALSE(follower_.core->ReadIndex().ok());
-  const Message snapshot{.type = MessageType::kSnapshot,
-                         .from = 1,
-                         .to = 2,
-                         .term = leader_.core->term(),
-                         .snapshot = *leader_.log.GetSnapshot()};
+  const Message snapshot{
+      .type = MessageType::kSnapshot,
+      .from = 1,
+      .to = 2,
+      .term = leader_.core->term(),
+      .snapshot_meta = std::make_shared<SnapshotMeta>(*leader_.log.GetSnapshot())};
   ASSERT_TRUE(follower_.core->Step(snapshot).ok());
   EXPECT_TRUE(follower_.core->log().Matches(6, 1));
   EXPECT_TRUE(follower_.core->diverged());

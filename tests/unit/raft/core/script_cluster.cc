@@ -118,10 +118,10 @@ void ScriptCluster::Receive(Message message) {
   if (lost) return;
   if (snapshot) {
     Node& from = At(message.from);
-    auto& staged = to->second.staged[message.snapshot.index];
+    auto& staged = to->second.staged[message.snapshot().index];
     staged.clear();
     for (const auto& text : from.texts) {
-      if (text.first <= message.snapshot.index) staged.push_back(text);
+      if (text.first <= message.snapshot().index) staged.push_back(text);
     }
     if (from.raw != nullptr) from.raw->ReportSnapshot(message.to, true);
   }

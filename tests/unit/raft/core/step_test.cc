@@ -81,8 +81,7 @@ TEST_F(StepTest, RefusesImpossibleTermsAndIndexes) {
   ExpectRefused(m);
   m = Append(3);
   m.type = MessageType::kSnapshot;
-  m.snapshot = {kHuge, 2, {}};
-  m.snapshot.membership.voters = {1, 2, 3};
+  m.set_snapshot({kHuge, 2, {.voters = {1, 2, 3}}});
   ExpectRefused(m);
 }
 
@@ -90,9 +89,9 @@ TEST_F(StepTest, RefusesImpossibleSnapshots) {
   Message m = Append(3);
   m.type = MessageType::kSnapshot;
   ExpectRefused(m);
-  m.snapshot = {5, 2, {}};
+  m.set_snapshot({5, 2, {}});
   ExpectRefused(m);
-  m.snapshot.membership.voters = {3, 1};
+  m.set_snapshot({5, 2, {.voters = {3, 1}}});
   ExpectRefused(m);
 }
 
@@ -133,9 +132,7 @@ TEST_F(StepTest, SurvivesRandomMessages) {
           {.term = m.term, .index = m.index + m.entries.size() + 1, .data = nullptr});
     }
     if (m.type == MessageType::kSnapshot) {
-      m.snapshot.index = random.Below(30);
-      m.snapshot.term = random.Below(m.term + 1);
-      m.snapshot.membership.voters = {1, 2, 3};
+      m.set_snapshot({random.Below(30), random.Below(m.term + 1), {.voters = {1, 2, 3}}});
     }
     (void)node_->Step(std::move(m));
     if (random.OneIn(3)) node_->Tick();

@@ -178,7 +178,7 @@ class Host final : public Peers {
     wake_.NotifyAll();
   }
 
-  void Send(Message message) override;
+  void Send(const Message& message) override;
   void SendSnapshot(Message message) override {
     const NodeId to = message.to;
     Post([to](Node& node) {
@@ -316,13 +316,13 @@ inline void Receive(Node& node, Message message) {
   node.driver().Dispatch(node.driver().Step(std::move(message)));
 }
 
-inline void Host::Send(Message message) {
+inline void Host::Send(const Message& message) {
   if (message.type == MessageType::kTimeoutNow && loses_handovers) {
     ++lost_handovers;
     return;
   }
   const NodeId to = message.to;
-  auto shared = std::make_shared<Message>(std::move(message));
+  auto shared = std::make_shared<Message>(message);
   group_->Deliver(id_, to, [shared](Node& node) { Receive(node, std::move(*shared)); });
 }
 

@@ -232,13 +232,13 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
   }
 
   // --- Peers ---
-  void Send(Message message) override {
+  void Send(const Message& message) override {
     if (message.type == MessageType::kTimeoutNow) {
       ++handovers_;
       reads_at_handover_ = node_->ReadAllowed();
     }
     MutexLock lock(mu_);
-    inbox_.push_back(std::move(message));
+    inbox_.push_back(message);
   }
   void SendSnapshot(Message) override {}
   Status Forward(NodeId, std::string) override { return {StatusCode::kNetwork, "no stream"}; }

@@ -73,7 +73,7 @@ class SlowLog final : public MemoryLog {
 
 class Nobody final : public Peers {
  public:
-  void Send(Message) override {}
+  void Send(const Message&) override {}
   void SendSnapshot(Message) override {}
   Status Forward(NodeId, std::string) override { return {StatusCode::kNetwork, "nobody is there"}; }
   void AnswerForward(NodeId, std::string) override {}
@@ -290,7 +290,7 @@ TEST_F(NodeReadsTest, NotifiesUnusedSnapshotStage) {
   offer.type = MessageType::kSnapshot;
   offer.from = 2;
   offer.to = 1;
-  offer.snapshot.membership.voters = {1};
+  offer.set_snapshot({.membership = {.voters = {1}}});
   Stage::Fate old;
   (void)node->driver().OfferSnapshot(offer, std::make_unique<Stage>(&old));
   EXPECT_EQ(old.told_not_taken, 1) << "the node leads itself";

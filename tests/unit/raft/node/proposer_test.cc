@@ -28,7 +28,7 @@ class ProposerTest : public ::testing::Test, public Peers {
     core_ = std::move(*core);
   }
 
-  void Send(Message) override {}
+  void Send(const Message&) override {}
   void SendSnapshot(Message) override {}
   Status Forward(NodeId, std::string proposals) override {
     if (!connected_) return {StatusCode::kNetwork, "the test has cut the link"};

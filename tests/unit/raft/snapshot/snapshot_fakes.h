@@ -174,7 +174,7 @@ class FakeHost final : public SnapshotHost {
   LogIndex FirstIndex() override { return first_index; }
   uint64_t AppendedBytes() override { return appended_bytes; }
   Status SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) override {
-    EXPECT_EQ(message.snapshot, stage->meta());
+    EXPECT_EQ(message.snapshot(), stage->meta());
     EXPECT_TRUE(stage->complete());
     MutexLock lock(mu_);
     taken_.push_back(std::move(message));
@@ -299,7 +299,7 @@ struct FakeNode {
     m.from = id;
     m.to = to;
     m.term = term;
-    m.snapshot = FakeMeta(machine.index);
+    m.set_snapshot(FakeMeta(machine.index));
     return m;
   }
   void SendTo(NodeId to, Term term = 5) { transfer->Send(Offer(to, term)); }

@@ -48,7 +48,7 @@ TEST_F(SnapshotTransferTest, SendsWholeCheckpointToLaggingPeer) {
   auto peer = Node(2);
   leader->machine.index = 90;  // differs from the core's message
   Message offer = leader->Offer(2, 5);
-  offer.snapshot = FakeMeta(100);
+  offer.set_snapshot(FakeMeta(100));
   // The core may repeat its message while the transfer runs.
   peer->machine.writes_held = true;
   leader->transfer->Send(offer);
@@ -58,7 +58,7 @@ TEST_F(SnapshotTransferTest, SendsWholeCheckpointToLaggingPeer) {
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "the report of success");
   const auto taken = peer->host.taken();
   ASSERT_EQ(taken.size(), 1u);
-  EXPECT_EQ(taken[0].snapshot, FakeMeta(90));
+  EXPECT_EQ(taken[0].snapshot(), FakeMeta(90));
   EXPECT_EQ(taken[0].term, 5u);
   EXPECT_EQ(taken[0].from, 1u);
   EXPECT_EQ(peer->machine.written, 64);
@@ -366,7 +366,7 @@ TEST_F(SnapshotTransferTest, DoesNotResumeStreamOlderThanLog) {
   leader->host.first_index = 150;
   leader->SendTo(2);
   PassTimeUntil([&] { return leader->host.reports(2, true) == 1; }, 10, "the report of success");
-  EXPECT_EQ(peer->host.taken().at(0).snapshot.index, 200u);
+  EXPECT_EQ(peer->host.taken().at(0).snapshot().index, 200u);
   EXPECT_EQ(leader->machine.opened, 2);
   EXPECT_EQ(peer->machine.staged, 2);
 }
@@ -412,7 +412,7 @@ TEST_F(SnapshotTransferTest, CutsOffSenderThatIgnoresWindow) {
   offer.from = 1;
   offer.to = 2;
   offer.term = 3;
-  offer.snapshot = FakeMeta(10);
+  offer.set_snapshot(FakeMeta(10));
   const SnapshotStream stream{77, 1};
   peer->machine.writes_held = true;
   say(EncodeSnapshotBegin(stream, 1, offer));
@@ -474,14 +474,14 @@ TEST(SnapshotWireTest, RefusesTruncatedOrNewerMessages) {
   offer.from = 1;
   offer.to = 2;
   offer.term = 3;
-  offer.snapshot = FakeMeta(10);
+  offer.set_snapshot(FakeMeta(10));
   const SnapshotStream stream{~uint64_t{0}, ~uint64_t{0}};
   const std::string begin = EncodeSnapshotBegin(stream, 12345, offer);
   const auto request = DecodeSnapshotRequest(begin);
   ASSERT_TRUE(request.ok());
   EXPECT_EQ(request->stream, stream);
   EXPECT_EQ(request->estimated_bytes, 12345u);
-  EXPECT_EQ(request->message.snapshot, offer.snapshot);
+  EXPECT_EQ(request->message.snapshot(), offer.snapshot());
 
   const std::string chunk = EncodeSnapshotChunk(stream, ~uint64_t{0}, "x");
   EXPECT_LE(chunk.size(), kSnapshotChunkHeaderMax + 1);

@@ -165,8 +165,10 @@ TEST(Transport, ReadIndexTakesDataLink) {
 
   // The data loop stalls until the heartbeat has overtaken the request.
   loop.PostFunction([&] {
-    a.transport->Send({.type = MessageType::kReadIndex, .to = 2, .term = 1, .context = 1});
-    a.transport->Send({.type = MessageType::kHeartbeat, .to = 2, .term = 1, .context = 2});
+    a.transport->Send(
+        {.type = MessageType::kReadIndex, .from = 1, .to = 2, .term = 1, .context = 1});
+    a.transport->Send(
+        {.type = MessageType::kHeartbeat, .from = 1, .to = 2, .term = 1, .context = 2});
     EXPECT_TRUE(Eventually([&] { return b.recorder.message_count() > 0; }));
   });
   ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == 2; }));
@@ -220,8 +222,12 @@ TEST(Transport, DataLinkCarriesServicesBothWaysAndReportsItsBreak) {
 }
 
 Message CommitNotice(LogIndex commit, bool awaited) {
-  return {
-      .type = MessageType::kCommit, .to = 2, .term = 1, .commit = commit, .awaits_commit = awaited};
+  return {.type = MessageType::kCommit,
+          .from = 1,
+          .to = 2,
+          .term = 1,
+          .commit = commit,
+          .awaits_commit = awaited};
 }
 
 TEST(Transport, AppendSupersedesCommitNoticeThatNobodyAwaits) {
