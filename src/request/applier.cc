@@ -454,11 +454,10 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
 // Reloads the bans from the keyspace. All nodes do so at the same log positions, so they refuse the
 // same calls.
 void Applier::RefreshBans() {
-  keyspace::Metadata::Text text = metadata().Find(commands::kBansItem);
-  if (text == bans_text_) [[likely]]
+  if (std::exchange(bans_version_, metadata().version()) == metadata().version()) [[likely]]
     return;
+  keyspace::Metadata::Text text = metadata().Find(commands::kBansItem);
   bans_ = commands::Bans(text);
-  bans_text_ = text;
   MutexLock lock(bans_mu_);
   published_bans_ = std::move(text);
 }

@@ -279,7 +279,7 @@ class Applier final : public raft::StateMachine {
   uint64_t data_bytes_at_purge_ = 0;
   uint64_t replay_checks_ = 0;   // See ExitUnlessReplayFits.
   raft::LogIndex drop_end_ = 0;  // Records of clients are dropped in the entries before this one.
-  keyspace::Metadata::Text bans_text_;  // A copy of published_bans_ that needs no lock.
+  uint64_t bans_version_ = 0;    // The Metadata::version from which bans_ was read.
   commands::Bans bans_;
   UserDigest last_digest_;
   raft::RecordReader reader_;

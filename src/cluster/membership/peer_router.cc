@@ -108,11 +108,9 @@ void PeerRouter::OnMessage(raft::Message&& message) {
     return;
   }
   if (!message.entries.empty() && parts_.node->backlogged()) return;
+  parts_.node->driver().Step(std::move(message));
   // The data loop is a net loop, which calls Node::Kick at the end of each iteration.
-  const bool on_data_loop = request::CurrentLoop() != nullptr;
-  raft::PendingActions actions = parts_.node->driver().Step(std::move(message));
-  on_data_loop ? parts_.node->persister().Defer(std::move(actions))
-               : parts_.node->driver().Dispatch(actions);
+  if (request::CurrentLoop() == nullptr) parts_.node->driver().ProcessSteps();
 }
 
 void PeerRouter::OnDataUp(raft::NodeId /*peer*/) { parts_.node->proposer().Unblock(); }

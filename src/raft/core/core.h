@@ -218,7 +218,13 @@ class Core {
   void CommitRetired();
 
   bool HasReady() const;
-  Ready TakeReady();
+  // `ready` must be new or cleared. A host that reuses it allocates nothing.
+  void TakeReady(Ready* ready);
+  Ready TakeReady() {
+    Ready ready;
+    TakeReady(&ready);
+    return ready;
+  }
   void Advance(uint64_t ready_number);
   // Reports that all Readys up to this one are durable. Late and repeated calls are harmless:
   // entries that have been replaced since that Ready are not acknowledged.

@@ -14,6 +14,18 @@ constexpr uint64_t kApplyChargePerEntry = 64;
 
 }  // namespace
 
+void Ready::Clear() {
+  soft_state.reset();
+  hard_state.reset();
+  snapshot.reset();
+  entries.clear();
+  messages.clear();
+  messages_after_persist.clear();
+  committed_entries.clear();
+  read_states.clear();
+  read_tokens_dropped.clear();
+}
+
 bool Core::HardStateChanged() const {
   if (term_ != last_hard_.term || vote_ != last_hard_.vote) return true;
   if (commit_ == last_hard_.commit) return false;
@@ -40,12 +52,12 @@ bool Core::HasReady() const {
          last_soft_ != SoftState{leader_, role_};
 }
 
-Ready Core::TakeReady() {
+void Core::TakeReady(Ready* out) {
   KIWI_CHECK(!ready_taken_, "TakeReady before Advance of the last one");
   FlushAppends();
   if (round_wanted_) StartRound();
 
-  Ready ready;
+  Ready& ready = *out;
   ready_taken_ = true;
   ready.number = ++ready_number_;
   if (const SoftState soft{leader_, role_}; soft != last_soft_) {
@@ -64,10 +76,8 @@ Ready Core::TakeReady() {
     log_.TakeUnpersisted(ready.number, &ready.entries, &ready.snapshot);
   }
   TakeCommitted(&ready);
-  ready.messages = std::move(messages_);
-  messages_.clear();
-  ready.messages_after_persist = std::move(messages_after_persist_);
-  messages_after_persist_.clear();
+  ready.messages.swap(messages_);
+  ready.messages_after_persist.swap(messages_after_persist_);
   if (persists) {
     persisting_.push_back({ready.number, term_, vote_});
   } else if (persisting_.empty() && !ready.messages_after_persist.empty()) {
@@ -77,11 +87,8 @@ Ready Core::TakeReady() {
                           std::make_move_iterator(ready.messages_after_persist.end()));
     ready.messages_after_persist.clear();
   }
-  ready.read_states = std::move(read_states_);
-  read_states_.clear();
-  ready.read_tokens_dropped = std::move(dropped_tokens_);
-  dropped_tokens_.clear();
-  return ready;
+  ready.read_states.swap(read_states_);
+  ready.read_tokens_dropped.swap(dropped_tokens_);
 }
 
 void Core::TakeCommitted(Ready* ready) {

@@ -41,6 +41,8 @@ struct Ready {
   std::vector<Entry> committed_entries;  // durable on a quorum and on this node; apply in order
   std::vector<ReadState> read_states;
   std::vector<uint64_t> read_tokens_dropped;  // leadership lost: answer kNotLeader or retry
+
+  void Clear();  // Keeps the memory of the vectors.
 };
 
 struct ProposeResult {

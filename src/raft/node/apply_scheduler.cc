@@ -126,7 +126,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
 bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
   if (may_block == MayBlock::kNo && !committed.fast) return false;
   if (committed.stage != nullptr) {
-    InstallSnapshot(committed.snapshot, *committed.stage);
+    InstallSnapshot(*committed.snapshot, *committed.stage);
     return true;
   }
   const Entry& entry = committed.entry;

@@ -49,7 +49,7 @@ void LogPersister::Stop() {
   thread_.Stop();
   // Write the remaining work. The last Acquire is never released, so that no other thread can write
   // after Stop.
-  while (!has_failed_work_.load()) {
+  while (failed_work_.load() == nullptr) {
     if (!parts_.writer->Acquire()) {
       runtime::Pause(1ms);
     } else if (!parts_.driver->storage_failed() && HasWork()) {
@@ -60,32 +60,24 @@ void LogPersister::Stop() {
   }
 }
 
-void LogPersister::Defer(PendingActions actions) {
-  if (std::exchange(actions.wake_log, false)) write_deferred_ = true;
-  if (actions.apply_is_fast && std::exchange(actions.apply, false)) apply_deferred_ = true;
-  parts_.driver->Dispatch(actions);
-}
-
 void LogPersister::Kick(MayBlock may_block) {
-  const auto take = [](std::atomic<bool>& flag) { return flag.load() && flag.exchange(false); };
-  bool applies = take(apply_deferred_);
-  if (take(write_deferred_) || parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) {
-    const bool replicates_disk = peers_ != nullptr && options_.log_on_disk;
-    const bool may_write = (!replicates_disk || may_block == MayBlock::kYes) &&
-                           (parts_.writer->mode() != FsyncMode::kAlways || parts_.writer->quick());
-    // If another thread owns the log, it looks for work again after releasing it.
-    if (may_write && parts_.writer->Acquire()) {
-      Drive(Owner::kProposer);
-      applies = true;
-    } else if (replicates_disk) {
-      parts_.driver->SendProposals(/*caller_applies=*/applies);
-    } else if (!may_write) {
-      Wake();
-    }
+  RaftDriver& driver = *parts_.driver;
+  if (!driver.has_steps() && !parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
+  const bool replicates_disk = peers_ != nullptr && options_.log_on_disk;
+  const bool may_write = (!replicates_disk || may_block == MayBlock::kYes) &&
+                         (parts_.writer->mode() != FsyncMode::kAlways || parts_.writer->quick());
+  // If another thread owns the log, it looks for work again after releasing it.
+  const bool owns_log = may_write && parts_.writer->Acquire();
+  if (owns_log) Drive(Owner::kProposer);
+  if (peers_ != nullptr) {
+    // Drive takes no turn if the log has failed or is being repaired.
+    if (!owns_log || driver.has_steps()) driver.TurnWithoutLog();
+    peers_->Flush();  // The peers work while this node applies.
+  } else if (!owns_log) {
+    if (!may_write) Wake();
+    return;
   }
-  if (!applies) return;
-  if (peers_ != nullptr) peers_->Flush();  // The peers work while this node applies.
-  parts_.applier->ApplyCommitted(may_block);
+  if (driver.has_committed()) parts_.applier->ApplyCommitted(may_block);
 }
 
 void LogPersister::Wake() {
@@ -153,18 +145,18 @@ void LogPersister::Drive(Owner owner) {
     const bool turn_over = on_log_thread && parts_.clock->MonotonicNs() >= turn_end_ns;
     limits.any_work = !turn_over && !(by_proposer && compaction_due_.load());
     limits.writes = writes_left > 0;
-    std::optional<LogWork> work = parts_.driver->TakeLogWork(limits);
+    LogWork* const work = parts_.driver->TakeLogWork(limits);
 
-    if (!work || work->empty()) {
+    if (work == nullptr || work->empty()) {
       writer.Release();
-      if (work && !HasWork()) return;
-      if (!work || writes_left <= 0) return writer.Wake();
+      if (work != nullptr && !HasWork()) return;
+      if (work == nullptr || writes_left <= 0) return writer.Wake();
       if (!writer.Acquire()) return;
       continue;
     }
     const bool sync = writer.mode() == FsyncMode::kAlways || work->must_sync;
     const uint64_t bytes = work->entry_bytes();
-    if (!Write(std::move(*work), sync, limits.caller_applies)) return;
+    if (!Write(*work, sync, limits.caller_applies)) return;
     --writes_left;
     if (!sync || writer.quick()) continue;
     // The sync was slow, so an inline caller stops here and leaves further writes to the log
@@ -174,7 +166,7 @@ void LogPersister::Drive(Owner owner) {
   }
 }
 
-bool LogPersister::Write(LogWork work, bool sync, bool caller_applies) {
+bool LogPersister::Write(LogWork& work, bool sync, bool caller_applies) {
   if (work.snapshot) {  // The snapshot supersedes a checkpoint that awaits compaction.
     MutexLock lock(mu_);
     compact_to_.reset();
@@ -183,22 +175,21 @@ bool LogPersister::Write(LogWork work, bool sync, bool caller_applies) {
   }
   const Status status = work.persists() ? parts_.writer->Write(work, sync) : Status();
   if (status.ok()) {
-    OnPersisted(std::move(work), caller_applies);
+    OnPersisted(work, caller_applies);
   } else {
-    failed_work_ = std::move(work);
-    has_failed_work_.store(true);
+    failed_work_.store(&work);
     parts_.driver->SetStorageStatus(status);
   }
   return status.ok();
 }
 
-void LogPersister::OnPersisted(LogWork work, bool caller_applies) {
+void LogPersister::OnPersisted(LogWork& work, bool caller_applies) {
   for (const Entry& entry : work.entries) {
     if (IsTraced(entry)) [[unlikely]]
       LogTraced(entry, "entry written to the log");
   }
   appended_bytes_.store(appended_bytes() + work.entry_bytes(), std::memory_order_relaxed);
-  parts_.driver->OnPersisted(std::move(work), caller_applies);
+  parts_.driver->OnPersisted(work, caller_applies);
   NoteLogSize();
   if (options_.log_on_disk && parts_.checkpoints->log_full() && !parts_.checkpoints->failed())
     parts_.applier->RequestCheckpoint(MayBlock::kNo);
@@ -453,11 +444,11 @@ void LogPersister::Recover() {
   // the disk failed.
   driver.SetStorageStatus(driver.storage_status());
 
-  const bool rewrites = has_failed_work_.load();
+  LogWork* const failed = failed_work_.load();
+  const bool rewrites = failed != nullptr;
   if (!rewrites && !writer.Acquire()) return;
   Status status = parts_.resume_log();
-  if (status.ok())
-    status = rewrites ? writer.Write(failed_work_, /*sync=*/true) : parts_.log->Sync();
+  if (status.ok()) status = rewrites ? writer.Write(*failed, /*sync=*/true) : parts_.log->Sync();
   // kSnapshotOutOfDate means that the failed write had reached the disk after all.
   if (rewrites && status.code() == StatusCode::kSnapshotOutOfDate) status = {};
   if (status.ok()) {
@@ -470,8 +461,8 @@ void LogPersister::Recover() {
   driver.SetStorageStatus(status);
   if (!rewrites) return writer.Release();
   if (!status.ok()) return;
-  has_failed_work_.store(false);
-  OnPersisted(std::exchange(failed_work_, {}), /*caller_applies=*/false);
+  failed_work_.store(nullptr);
+  OnPersisted(*failed, /*caller_applies=*/false);
   Drive(Owner::kLogThread);
 }
 

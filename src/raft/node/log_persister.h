@@ -117,13 +117,10 @@ class LogPersister {
   // Stops the log thread and writes the remaining work. Call after RaftDriver::Stop.
   void Stop();
 
-  // Writes and applies the queued proposals on this thread if syncs are fast, and otherwise wakes
-  // the log thread. In a cluster, a net loop leaves every write to a disk to that thread, and only
-  // sends the proposals to the peers. Call once after queuing a group of proposals.
+  // Takes one turn of Raft for the queued proposals and the stepped messages: batches, sends,
+  // writes and applies. Leaves the write to the log thread if syncs are slow, and always if a net
+  // loop in a cluster would write to a disk. Call once after a group of proposals or messages.
   void Kick(MayBlock may_block);
-  // Dispatches the result of RaftDriver::Step, but leaves writing and applying to a Kick. The
-  // caller must make that call soon, once for all the messages that it has received.
-  void Defer(PendingActions actions);
   // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does
   // not write them.
   void Wake();
@@ -174,8 +171,8 @@ class LogPersister {
   void Drive(Owner owner);
   bool HasWork() const;
   // Returns false if the write has failed.
-  bool Write(LogWork work, bool sync, bool caller_applies) KIWI_EXCLUDES(mu_);
-  void OnPersisted(LogWork work, bool caller_applies);
+  bool Write(LogWork& work, bool sync, bool caller_applies) KIWI_EXCLUDES(mu_);
+  void OnPersisted(LogWork& work, bool caller_applies);
   void DelayForGroupCommit();
   // Tells the checkpoint scheduler the size of the log without excess_bytes_.
   void NoteLogSize();
@@ -204,10 +201,7 @@ class LogPersister {
 
   // The log write that failed. No thread can acquire the log until the log thread has retried this
   // write successfully.
-  LogWork failed_work_;
-  std::atomic<bool> has_failed_work_{false};
-  std::atomic<bool> write_deferred_{false};
-  std::atomic<bool> apply_deferred_{false};
+  std::atomic<LogWork*> failed_work_{nullptr};
   std::atomic<bool> repair_waits_{false};  // Makes the owner release the log for RepairLog.
 
   std::atomic<LogIndex> archived_{0};

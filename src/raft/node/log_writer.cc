@@ -8,51 +8,63 @@
 
 namespace kiwi::raft {
 
+void LogWork::Clear() {
+  entries.clear();
+  has_hard_state = must_sync = false;
+  membership.reset();
+  snapshot.reset();
+  stage.reset();
+  ready_number = 0;
+  messages.clear();
+}
+
 // --- LogWorkBuilder ---
 
 void LogWorkBuilder::Add(Ready* ready, const std::shared_ptr<SnapshotStage>& stage) {
   if (ready->snapshot) {
     KIWI_CHECK(stage != nullptr, "the core accepted a snapshot that nobody staged");
-    next_.entries.clear();
-    next_.membership.reset();
-    next_.snapshot = std::move(ready->snapshot);
-    next_.stage = stage;
-    next_.must_sync = true;
+    next_->entries.clear();
+    next_->membership.reset();
+    next_->snapshot = std::move(ready->snapshot);
+    next_->stage = stage;
+    next_->must_sync = true;
   }
   if (ready->hard_state) {
     unwritten_ = ready->hard_state;
-    next_.must_sync |= unwritten_->term != written_.term || unwritten_->vote != written_.vote;
+    next_->must_sync |= unwritten_->term != written_.term || unwritten_->vote != written_.vote;
   }
   for (Entry& entry : ready->entries) {
     // The entry may replace entries that an earlier Ready has added to this write.
-    while (!next_.entries.empty() && next_.entries.back().index >= entry.index)
-      next_.entries.pop_back();
+    while (!next_->entries.empty() && next_->entries.back().index >= entry.index)
+      next_->entries.pop_back();
     // Sync membership changes in every mode: a node that lost one in a crash could think it is
     // alone and elect itself.
-    next_.must_sync |= entry.type == EntryType::kConfChange;
-    next_.entries.push_back(std::move(entry));
+    next_->must_sync |= entry.type == EntryType::kConfChange;
+    next_->entries.push_back(std::move(entry));
   }
-  next_.ready_number = ready->number;
-  std::ranges::move(ready->messages_after_persist, std::back_inserter(next_.messages));
+  next_->ready_number = ready->number;
+  std::ranges::move(ready->messages_after_persist, std::back_inserter(next_->messages));
 
   // Do not write the hard state if only the commit index has changed, because a restarted node
   // learns that index again.
-  if (unwritten_ && (next_.must_sync || next_.persists())) {
-    written_ = next_.hard_state = *unwritten_;
-    next_.has_hard_state = true;
+  if (unwritten_ && (next_->must_sync || next_->persists())) {
+    written_ = next_->hard_state = *unwritten_;
+    next_->has_hard_state = true;
     unwritten_.reset();
   }
 }
 
 void LogWorkBuilder::AddMembership(const Membership& membership) {
-  next_.membership = membership;
-  next_.must_sync = true;
+  next_->membership = membership;
+  next_->must_sync = true;
 }
 
-LogWork LogWorkBuilder::Take() {
+LogWork* LogWorkBuilder::Take() {
   KIWI_DCHECK(!writing_, "a write begins only after the previous one has succeeded");
-  writing_ = !next_.empty();
-  return std::exchange(next_, {});
+  writing_ = !next_->empty();
+  std::swap(next_, taken_);
+  next_->Clear();
+  return taken_;
 }
 
 // --- LogWriter ---

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstddef>
@@ -54,11 +55,16 @@ struct LogWork {
     for (const Entry& entry : entries) bytes += entry.bytes().size();
     return bytes;
   }
+  void Clear();  // Keeps the memory of the vectors.
 };
 
 // Collects the core's Readys into the next write of the log. Guarded by the core's lock.
 class LogWorkBuilder {
  public:
+  LogWorkBuilder() = default;
+  LogWorkBuilder(const LogWorkBuilder&) = delete;
+  LogWorkBuilder& operator=(const LogWorkBuilder&) = delete;
+
   // Call once with the hard state stored in the log.
   void Open(const HardState& stored) { written_ = stored; }
 
@@ -66,19 +72,21 @@ class LogWorkBuilder {
   // its snapshot, if any.
   void Add(Ready* ready, const std::shared_ptr<SnapshotStage>& stage);
   void AddMembership(const Membership& membership);
-  // Returns true if everything that was added is already durable, so that the messages from
-  // TakeMessages may be sent at once.
-  bool all_durable() const { return !writing_ && !next_.persists(); }
-  std::vector<Message> TakeMessages() { return std::exchange(next_.messages, {}); }
+  // Returns true if everything that was added is already durable, so that messages() may be sent at
+  // once. The caller then removes them.
+  bool all_durable() const { return !writing_ && !next_->persists(); }
+  std::vector<Message>& messages() { return next_->messages; }
 
-  const LogWork& next() const { return next_; }
-  // Removes and returns the next write. If that write is not empty, all_durable() returns false
-  // until OnPersisted is called.
-  LogWork Take();
+  const LogWork& next() const { return *next_; }
+  // Returns the next write, and begins another. The caller may use it without the lock until the
+  // next Take. If it is not empty, all_durable() returns false until OnPersisted is called.
+  LogWork* Take();
   void OnPersisted() { writing_ = false; }
 
  private:
-  LogWork next_;
+  std::array<LogWork, 2> buffers_;
+  LogWork* next_ = buffers_.data();
+  LogWork* taken_ = &buffers_[1];
   bool writing_ = false;
   HardState written_;
   std::optional<HardState> unwritten_;

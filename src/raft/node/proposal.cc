@@ -38,10 +38,8 @@ scheduler::PrioritySet ProposalQueue::Waiting() const {
 // belongs in.
 std::deque<Proposal*>& ProposalQueue::Admit(const Proposal& proposal) {
   remote_ += proposal.remote();
-  if (proposal.bulk()) return bulk_;
-  const auto level = static_cast<size_t>(proposal.priority());
   ++size_;
-  return levels_[level];
+  return proposal.bulk() ? bulk_ : levels_[static_cast<size_t>(proposal.priority())];
 }
 
 bool ProposalQueue::Push(Proposal* proposal) {
@@ -78,6 +76,7 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
     out->push_back(proposal);
     remote_ -= proposal->remote();
     bulk_.pop_front();
+    --size_;
   }
   return taken;
 }
@@ -86,7 +85,7 @@ ProposalQueue::Taken ProposalQueue::Take(size_t max_bytes, Bulk bulk, std::vecto
 size_t ProposalQueue::TakeOthers(size_t max_bytes, const LogWindow::Room& room,
                                  std::vector<Proposal*>* out, Taken* taken) {
   size_t bytes = 0;
-  while (size_ > 0) {
+  while (size_ > bulk_.size()) {
     const scheduler::PrioritySet blocked =
         room.held | (taken->limited_ns < room.cost_ns ? 0 : room.limited);
     const scheduler::PrioritySet waiting = Waiting() & ~blocked;
@@ -134,7 +133,7 @@ void ProposalQueue::TakeRemote(std::vector<Proposal*>* out) {
     });
   };
   for (auto& level : levels_) size_ -= take_from(level);
-  take_from(bulk_);
+  size_ -= take_from(bulk_);
   remote_ = 0;
 }
 
@@ -142,23 +141,17 @@ void ProposalQueue::TakeAll(std::vector<Proposal*>* out) {
   MutexLock lock(mu_);
   Taken taken;
   TakeOthers(SIZE_MAX, {}, out, &taken);
-  KIWI_DCHECK(size_ == 0, "no proposal is left in the queue without an outcome");
+  KIWI_DCHECK(size_ == bulk_.size(), "no proposal is left in the queue without an outcome");
   out->insert(out->end(), bulk_.begin(), bulk_.end());
   bulk_.clear();
+  size_ = 0;
   remote_ = 0;
 }
 
-bool ProposalQueue::empty() const { return !Has(Bulk::kTake); }
-
 bool ProposalQueue::Has(Bulk bulk, scheduler::PrioritySet blocked) const {
+  if (empty()) return false;
   MutexLock lock(mu_);
-  if (bulk == Bulk::kTake && !bulk_.empty()) return true;
-  return size_ > 0 && (Waiting() & ~blocked) != 0;
-}
-
-size_t ProposalQueue::size() const {
-  MutexLock lock(mu_);
-  return size_ + bulk_.size();
+  return (bulk == Bulk::kTake && !bulk_.empty()) || (Waiting() & ~blocked) != 0;
 }
 
 }  // namespace kiwi::raft

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
 #include <deque>
 #include <span>
@@ -150,10 +151,10 @@ class ProposalQueue {
   void TakeRemote(std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
   // Takes the sheddable proposals of the priority `highest` and below.
   void TakeSheddable(scheduler::Priority highest, std::vector<Proposal*>* out) KIWI_EXCLUDES(mu_);
-  bool empty() const KIWI_EXCLUDES(mu_);
+  bool empty() const { return size() == 0; }
   // Returns true if Take would find a proposal. Ignores the priorities in `blocked`.
   bool Has(Bulk bulk, scheduler::PrioritySet blocked = 0) const KIWI_EXCLUDES(mu_);
-  size_t size() const KIWI_EXCLUDES(mu_);
+  size_t size() const { return size_.load(); }
 
  private:
   std::deque<Proposal*>& Admit(const Proposal& proposal) KIWI_REQUIRES(mu_);
@@ -165,7 +166,7 @@ class ProposalQueue {
   std::array<std::deque<Proposal*>, scheduler::kPriorityCount> levels_ KIWI_GUARDED_BY(mu_);
   std::deque<Proposal*> bulk_ KIWI_GUARDED_BY(mu_);
   scheduler::Picker picker_ KIWI_GUARDED_BY(mu_);
-  size_t size_ KIWI_GUARDED_BY(mu_) = 0;    // queued proposals, excluding bulk_
+  std::atomic<size_t> size_{0};             // All queued proposals. Written under mu_.
   size_t remote_ KIWI_GUARDED_BY(mu_) = 0;  // queued proposals forwarded by other nodes
   bool closed_ KIWI_GUARDED_BY(mu_) = false;
 };

@@ -80,6 +80,8 @@ Proposer::Flow Proposer::flow() const {
 // --- Batching ---
 
 bool Proposer::Batch(Core& core, const Round& round) {
+  // Whatever else needs a batch wakes the log thread.
+  if (round.inline_caller && queue_.empty() && !resend_due_.load()) return true;
   MutexLock lock(mu_);
   resend_due_.store(false, std::memory_order_relaxed);
   if (const std::optional<ProposalError> refusal = refusal_.load()) {

@@ -114,6 +114,7 @@ ClusterStats RaftDriver::stats() const {
 // --- Readys ---
 
 PendingActions RaftDriver::ProcessReady() {
+  has_steps_.store(false, std::memory_order_relaxed);
   NoteLogState();
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
@@ -144,7 +145,8 @@ void RaftDriver::Dispatch(const PendingActions& actions) {
 }
 
 void RaftDriver::TakeReady() {
-  Ready ready = core_->TakeReady();
+  Ready& ready = ready_;
+  core_->TakeReady(&ready);
   KIWI_CHECK(peers_ != nullptr || (ready.messages.empty() && ready.messages_after_persist.empty()),
              "a node without peers has nobody to send to");
   // Publish the commit index and the lease before sending. Otherwise a read that follows these
@@ -153,7 +155,7 @@ void RaftDriver::TakeReady() {
   PublishLease();
   NoteLeader();
   parts_.reads->OnReady(ready);
-  Send(std::move(ready.messages));
+  Send(ready.messages);
 
   if (ready.soft_state) meter_.OnSoftState(*ready.soft_state, *core_, parts_.clock->MonotonicNs());
   if (!ready.entries.empty() && core_->progress().size() > 1)
@@ -168,11 +170,12 @@ void RaftDriver::TakeReady() {
   core_->Advance(ready.number);
   if (log_work_.all_durable()) {
     core_->OnPersisted(ready.number);
-    Send(log_work_.TakeMessages());
+    Send(log_work_.messages());
   }
+  ready.Clear();
 }
 
-void RaftDriver::QueueCommitted(Entry entry) {
+void RaftDriver::QueueCommitted(Entry&& entry) {
   if (IsTraced(entry)) [[unlikely]]
     LogTraced(entry, "entry committed");
   std::optional<AppendedEntry> own = parts_.proposer->OnCommitted(entry);
@@ -184,10 +187,11 @@ void RaftDriver::QueueCommitted(Entry entry) {
   const bool fast = own ? !own->slow : peers_ != nullptr && EnvelopeOf(entry).fast;
   committed_.push_back(
       {.entry = std::move(entry), .own = std::move(own), .fast = fast, .queued_at = Ticks::Now()});
+  has_committed_.store(true);
 }
 
-void RaftDriver::Send(std::vector<Message> messages) {
-  if (retired()) return;
+void RaftDriver::Send(std::vector<Message>& messages) {
+  if (retired()) messages.clear();
   for (Message& message : messages) {
     meter_.OnSent(message);
     if (message.type == MessageType::kAppendResponse) {
@@ -198,8 +202,9 @@ void RaftDriver::Send(std::vector<Message> messages) {
     if (message.type == MessageType::kVoteResponse && parts_.entry_clock->synchronized())
       message.clock_us = static_cast<uint64_t>(parts_.entry_clock->WallUs());
     message.type == MessageType::kSnapshot ? peers_->SendSnapshot(std::move(message))
-                                           : peers_->Send(std::move(message));
+                                           : peers_->Send(message);
   }
+  messages.clear();
 }
 
 uint32_t RaftDriver::ApplyLagMs() const {
@@ -283,14 +288,14 @@ void RaftDriver::PublishLease() {
 
 // --- Inputs ---
 
-void RaftDriver::CatchUpTicks() {
-  const auto due =
-      static_cast<uint64_t>((parts_.clock->MonotonicNs() - tick_base_ns_) / options_.tick_ns());
+// Returns the monotonic time.
+int64_t RaftDriver::CatchUpTicks() {
+  const int64_t now_ns = parts_.clock->MonotonicNs();
+  const auto due = static_cast<uint64_t>((now_ns - tick_base_ns_) / options_.tick_ns());
   // A held node gets its ticks later. The core must miss none, because the end of its lease is
   // converted from ticks to the clock.
-  if (due <= ticks_ || !participates()) return;
-  core_->Tick(due - ticks_);
-  ticks_ = due;
+  if (due > ticks_ && participates()) core_->Tick(due - std::exchange(ticks_, due));
+  return now_ns;
 }
 
 bool RaftDriver::Tick() {
@@ -322,17 +327,17 @@ bool RaftDriver::WatchLeases() {
   return !core_->LeasesDrained();
 }
 
-PendingActions RaftDriver::Step(Message message) {
+void RaftDriver::Step(Message&& message) {
   const NodeId from = message.from;
   if (message.type == MessageType::kSnapshot) {
     KIWI_LOG(kWarn, "ignored a snapshot message that came outside a snapshot transfer peer={}",
              from);
-    return {};
+    return;
   }
   MutexLock lock(mu_);
-  if (!participates()) return {};
-  CatchUpTicks();
-  const int64_t now_ns = parts_.clock->MonotonicNs();
+  if (!participates()) return;
+  has_steps_.store(true, std::memory_order_relaxed);
+  const int64_t now_ns = CatchUpTicks();
   meter_.OnReceived(message, core_->term(), now_ns);
   KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
            static_cast<int>(message.type), message.term, message.index, message.entries.size());
@@ -358,7 +363,6 @@ PendingActions RaftDriver::Step(Message message) {
     KIWI_LOG(kWarn, "ignored an invalid Raft message peer={} error=\"{}\"", from,
              status.ToString());
   }
-  return ProcessReady();
 }
 
 void RaftDriver::NoteSecondLeader(const Status& status) {
@@ -444,7 +448,7 @@ bool RaftDriver::Batch(bool inline_caller, bool owns_log) {
                                          .unlocked = unlocked});
 }
 
-void RaftDriver::SendProposals(bool caller_applies) {
+void RaftDriver::TurnWithoutLog() {
   PendingActions actions;
   {
     MutexLock lock(mu_);
@@ -457,12 +461,12 @@ void RaftDriver::SendProposals(bool caller_applies) {
     actions = ProcessReady();
   }
   actions.wake_log = actions.wake_log || parts_.proposer->HasWork();
-  actions.apply = actions.apply && !caller_applies;
+  actions.apply = false;
   Dispatch(actions);
 }
 
-std::optional<LogWork> RaftDriver::TakeLogWork(const WorkLimits& limits) {
-  std::optional<LogWork> work;
+LogWork* RaftDriver::TakeLogWork(const WorkLimits& limits) {
+  LogWork* work = nullptr;
   PendingActions actions;
   {
     MutexLock lock(mu_);
@@ -498,21 +502,25 @@ bool RaftDriver::HasLogWork() const {
   return !log_work_.next().empty() || core_->HasReady();
 }
 
-void RaftDriver::OnPersisted(LogWork work, bool caller_applies) {
+void RaftDriver::OnPersisted(LogWork& work, bool caller_applies) {
   PendingActions actions;
   {
     MutexLock lock(mu_);
-    if (work.snapshot)
-      committed_.push_back({.stage = std::move(work.stage), .snapshot = *work.snapshot});
+    if (work.snapshot) {
+      committed_.push_back({.stage = std::move(work.stage),
+                            .snapshot = std::make_unique<SnapshotMeta>(*work.snapshot)});
+      has_committed_.store(true);
+    }
     if (!work.entries.empty()) parts_.proposer->OnSynced(work.entries.back().index);
     if (work.membership && peers_ != nullptr) peers_->MembersChanged(*work.membership);
     core_->OnPersisted(work.ready_number);
-    Send(std::move(work.messages));
+    Send(work.messages);
     log_work_.OnPersisted();
     // Without peers no message is waiting to be sent, so leave the Ready to the caller's next
     // TakeLogWork.
     if (peers_ != nullptr) actions = ProcessReady();
   }
+  work.Clear();  // Freeing large entries takes long.
   actions.apply = actions.apply && !caller_applies;
   Dispatch(actions);
 }
@@ -551,8 +559,10 @@ Status RaftDriver::storage_status() const {
 
 void RaftDriver::TakeCommitted(std::deque<Committed>* out) {
   KIWI_DCHECK(out->empty(), "the applier finishes its entries before it takes more");
+  if (!has_committed()) return NoteApplierBacklog(0);
   MutexLock lock(mu_);
   out->swap(committed_);
+  has_committed_.store(false);
   NoteApplierBacklog(out->empty() ? 0 : out->front().queued_at);
 }
 

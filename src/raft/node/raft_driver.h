@@ -40,7 +40,7 @@ struct Committed {
   // If not null, this item is a snapshot to install: `stage` holds the received data, `snapshot`
   // holds the metadata, and `entry` is unused.
   std::shared_ptr<SnapshotStage> stage;
-  SnapshotMeta snapshot;
+  std::unique_ptr<const SnapshotMeta> snapshot;
   bool fast = false;       // A net loop may apply the entry.
   uint64_t queued_at = 0;  // In Ticks. 0 for a snapshot, and for an entry that is read again.
 };
@@ -125,8 +125,14 @@ class RaftDriver {
   // Shows the HoldMonitor that this node runs. Returns true if followers hold read leases, and the
   // call must then be repeated after HoldMonitor::kPulseNs.
   bool WatchLeases() KIWI_EXCLUDES(mu_);
-  // The caller must Dispatch the result.
-  [[nodiscard]] PendingActions Step(Message message) KIWI_EXCLUDES(mu_);
+  // Only passes the message to the core. Nothing is published, sent or written until the next
+  // Ready is taken, so for all others the message has not arrived before. The caller must call
+  // ProcessSteps or Node::Kick soon, once for all the messages that it has received.
+  void Step(Message&& message) KIWI_EXCLUDES(mu_);
+  bool has_steps() const { return has_steps_.load(std::memory_order_relaxed); }
+  void ProcessSteps() KIWI_EXCLUDES(mu_) {
+    Update([](Core&) {});
+  }
   // Offers a received snapshot to the core, along with the message that announced it. Calls
   // stage->NotTaken() if the core declines.
   Status OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) KIWI_EXCLUDES(mu_);
@@ -146,17 +152,17 @@ class RaftDriver {
   // See Core::ProposeConfChange. The change takes effect when its entry, at the returned index, is
   // applied. It is lost if an entry of another term replaces that entry.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change) KIWI_EXCLUDES(mu_);
-  // Forwards the queued proposals, or appends and sends them, even while another thread writes the
-  // log. Leaves the write, and all large batches, to the log's owner, and wakes the log thread if
-  // there is no owner. Does not block.
-  void SendProposals(bool caller_applies) KIWI_EXCLUDES(mu_);
+  // Takes a turn without owning the log: forwards or appends the queued proposals, and processes
+  // the Readys. Leaves the write, and all large batches, to the log's owner, and wakes the log
+  // thread if there is no owner. The caller must apply the committed entries. Does not block.
+  void TurnWithoutLog() KIWI_EXCLUDES(mu_);
 
   // --- For the log's owner only ---
-  // Batches proposals and returns the next write, which may be empty. Returns nullopt if the limits
-  // leave work undone.
-  std::optional<LogWork> TakeLogWork(const WorkLimits& limits) KIWI_EXCLUDES(mu_);
+  // Batches proposals and returns the next write, which may be empty. Returns null if the limits
+  // leave work undone. The write stays valid until OnPersisted.
+  LogWork* TakeLogWork(const WorkLimits& limits) KIWI_EXCLUDES(mu_);
   bool HasLogWork() const KIWI_EXCLUDES(mu_);
-  void OnPersisted(LogWork work, bool caller_applies) KIWI_EXCLUDES(mu_);
+  void OnPersisted(LogWork& work, bool caller_applies) KIWI_EXCLUDES(mu_);
 
   // --- Health of the log ---
   // An error makes the node refuse writes, and an ok status makes it accept them again.
@@ -166,6 +172,9 @@ class RaftDriver {
   // Returns true if the log may have lost acknowledged entries. Stays true until this node has
   // caught up with a leader.
   bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
+
+  // Returns true if committed entries wait for TakeCommitted.
+  bool has_committed() const { return has_committed_.load(); }
 
   // --- For the applier only ---
   // Swaps the committed entries into `out`, which must be empty.
@@ -188,15 +197,16 @@ class RaftDriver {
   uint32_t ApplyLagMs() const KIWI_REQUIRES(mu_);
   PendingActions ProcessReady() KIWI_REQUIRES(mu_);
   void TakeReady() KIWI_REQUIRES(mu_);
-  void QueueCommitted(Entry entry) KIWI_REQUIRES(mu_);
-  void Send(std::vector<Message> messages) KIWI_REQUIRES(mu_);
+  void QueueCommitted(Entry&& entry) KIWI_REQUIRES(mu_);
+  // Sends the messages, and clears the vector.
+  void Send(std::vector<Message>& messages) KIWI_REQUIRES(mu_);
   bool Batch(bool inline_caller, bool owns_log) KIWI_REQUIRES(mu_);
   bool SuitsInlineCaller(const LogWork& work) const;
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
   void BeginLeading() KIWI_REQUIRES(mu_);
   void BroadcastTime() KIWI_REQUIRES(mu_);
-  void CatchUpTicks() KIWI_REQUIRES(mu_);
+  int64_t CatchUpTicks() KIWI_REQUIRES(mu_);
   void SetMembership(const Membership& membership) KIWI_REQUIRES(mu_);
   void PublishLease() KIWI_REQUIRES(mu_);
   void NoteSecondLeader(const Status& status) KIWI_REQUIRES(mu_);
@@ -210,6 +220,9 @@ class RaftDriver {
   std::atomic<bool> stopping_{false};
   std::atomic<bool> retired_{false};
   std::atomic<bool> held_{false};
+  // These two are written under mu_.
+  std::atomic<bool> has_steps_{false};
+  std::atomic<bool> has_committed_{false};
   std::atomic<bool> storage_failed_{false};
   std::atomic<bool> log_maybe_truncated_{false};
   std::atomic<NodeId> leader_{kNoNode};
@@ -219,6 +232,7 @@ class RaftDriver {
   mutable Mutex mu_;
   std::unique_ptr<Core> core_ KIWI_GUARDED_BY(mu_);
   Membership membership_ KIWI_GUARDED_BY(mu_);
+  Ready ready_ KIWI_GUARDED_BY(mu_);  // Empty except in TakeReady.
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
   // True while the log's owner builds a batch, for which it may release mu_, and while a large
   // batch waits for it. No other thread may begin a batch then.

@@ -29,8 +29,6 @@ size_t UnsentIn(const Link* link, bool bulk) {
   if (link == nullptr || link->queue() == nullptr) return 0;
   return link->queue()->unsent(bulk ? Lane::kLow : Lane::kHigh);
 }
-
-Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
 Status NoCallee() { return {StatusCode::kConfig, "the called node takes no calls"}; }
 Status NodeStops() { return {StatusCode::kNetwork, "this node is shutting down"}; }
 

@@ -195,6 +195,7 @@ class Link final : public net::Connection::Handler {
 };
 
 int64_t MonotonicMs();
+inline Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
 
 // Decides which connections need TLS, and which certificates belong to nodes. The cluster's secret
 // is checked afterwards (handshake.h), with or without TLS. All callbacks run on the transport's

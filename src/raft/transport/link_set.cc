@@ -12,8 +12,6 @@ namespace {
 constexpr size_t kHeldMax = 65536;
 constexpr int64_t kDataTickMs = 100;
 
-Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
-
 }  // namespace
 
 // --- LinkSet ---

@@ -574,8 +574,7 @@ void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, Dial& dial, i
   if (group().cluster_id == 0 || shared_.stopping.load()) return;
   if (faults_.Separated(options_.self, peer->address.id)) {
     peer->Count(LinkError::kTimeout);
-    return DialFailed(peer, dial, LinkError::kTimeout,
-                      Status(StatusCode::kNetwork, "cut by an injected fault"));
+    return DialFailed(peer, dial, LinkError::kTimeout, CutByFault());
   }
   dial.connecting = true;
   dial.began_ms = now_ms;

@@ -313,7 +313,8 @@ inline Host::Host(TestCluster* group, NodeId id, int64_t leader_wait_ms)
 }
 
 inline void Receive(Node& node, Message message) {
-  node.driver().Dispatch(node.driver().Step(std::move(message)));
+  node.driver().Step(std::move(message));
+  node.driver().ProcessSteps();
 }
 
 inline void Host::Send(const Message& message) {

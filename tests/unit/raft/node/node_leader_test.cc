@@ -197,7 +197,8 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     }
   }
   void Receive(Message message) {
-    node_->driver().Dispatch(node_->driver().Step(std::move(message)));
+    node_->driver().Step(std::move(message));
+    node_->driver().ProcessSteps();
   }
   // Makes the peer the leader of a later term.
   void Usurp() {
