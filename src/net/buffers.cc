@@ -348,6 +348,11 @@ OutputQueue::FlushResult OutputQueue::Flush(int fd, tls::Session* tls) {
 
 void OutputQueue::Drop(size_t n) {
   size_ -= n;
+  if (size_ == 0 && pieces_.capacity() <= kMaxPieces) {
+    pieces_.clear();
+    first_ = shared_size_ = 0;
+    return;
+  }
   while (n > 0) {
     Piece& piece = pieces_[first_];
     const size_t part = std::min(n, piece.size);
@@ -363,7 +368,7 @@ void OutputQueue::Drop(size_t n) {
   if (first_ == pieces_.size()) {
     pieces_.clear();
     first_ = 0;
-    if (pieces_.capacity() > kMaxPieces) pieces_.shrink_to_fit();
+    pieces_.shrink_to_fit();
   } else if (first_ > kMaxPieces && 2 * first_ > pieces_.size()) {
     pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<ptrdiff_t>(first_));
     first_ = 0;

@@ -182,6 +182,13 @@ class OutputQueue {
   // Copies the queued output out of the arena, so that it outlives the current loop iteration.
   // Leaves the queue in the same state as a Flush that returns kBlocked.
   void Block();
+  // Returns the output if it is contiguous, and otherwise nothing.
+  std::string_view OnlyPiece() const {
+    if (pieces_.size() != first_ + 1) return {};
+    return {pieces_.back().data, pieces_.back().size};
+  }
+  // Removes the first n bytes, which the caller has sent itself.
+  void Drop(size_t n);
   void Clear();
 
   size_t size() const { return size_; }
@@ -197,7 +204,6 @@ class OutputQueue {
   };
   void LeaveArena();
   void AppendOwned(std::string_view bytes);
-  void Drop(size_t n);
 
   std::vector<Piece> pieces_;
   size_t first_ = 0;  // The first piece with unsent bytes.

@@ -101,17 +101,34 @@ void Connection::OnEvent(void* owner, int status, int events) {
 void Connection::OnReadable() {
   if (!reading()) return UpdateWatch(/*stop_reading=*/true);
   readable_ns_ = loop_->woke_ns.load(std::memory_order_relaxed);
-  if (!AwaitTurn() && !AwaitRoom()) ReadInput();
+  if (pinned_) return ReadInput();
+  if (reported_ || AwaitTurn()) return;
+  reported_ = true;
+  loop_->readable.push_back(this);
+}
+
+// PrepareRead then chooses the slab, which has room for all that the batch reads.
+bool Connection::MayBatchRead() const {
+  return open() && reading() && tls_ == nullptr && input_.size() == 0 && !input_.has_ahead() &&
+         read_hint_ < kSlabCarryMax && !sends_large_values_;
+}
+
+// Bytes that have left the socket are delivered even if another connection's handler has paused or
+// moved this one since.
+void Connection::ReadReported(const BatchedRead* batched) {
+  reported_ = false;
+  if (batched != nullptr ? state_ != State::kClosing : open() && reading() && !AwaitRoom())
+    ReadInput(batched);
 }
 
 bool Connection::AwaitTurn() {
-  if (priority_ < loop_->sliced_from || pinned_) return false;
+  if (priority_ < loop_->sliced_from) return false;
   loop_->turns[static_cast<size_t>(priority_)].push_back(this);
   return awaits_turn_ = true;
 }
 
 bool Connection::AwaitRoom() {
-  if (pinned_ || (!loop_->input_full() && loop_->queued.empty())) return false;
+  if (!loop_->input_full() && loop_->queued.empty()) return false;
   int arrived = 0;
   if (::ioctl(fd_, FIONREAD, &arrived) != 0 || arrived <= kSmallInputBytes) return false;
   loop_->queued.push_back(this);
@@ -140,10 +157,10 @@ void Connection::HoldInput(size_t bytes) {
   loop_->held_input += bytes - std::exchange(held_input_, bytes);
 }
 
-void Connection::ReadInput() {
+void Connection::ReadInput(const BatchedRead* batched) {
   const size_t chunk = loop_->options.read_chunk_bytes;
   for (size_t total = 0;;) {
-    const size_t bytes = Read();
+    const size_t bytes = Read(std::exchange(batched, nullptr));
     total += bytes;
     // A pinned connection carries the traffic of many clients, so it gets several reads. Any other
     // finishes a begun request, since the input of incomplete ones is not limited.
@@ -156,9 +173,9 @@ void Connection::ReadInput() {
 }
 
 // Reads once, and returns the number of bytes that the handler has got.
-size_t Connection::Read() {
+size_t Connection::Read(const BatchedRead* batched) {
   PrepareRead();
-  const ssize_t n = Receive();
+  const ssize_t n = batched != nullptr ? Receive(*batched) : Receive();
   if (n > 0) {
     const auto bytes = static_cast<size_t>(n);
     if (input_.in(loop_->slab)) {
@@ -209,6 +226,20 @@ ssize_t Connection::Receive() {
     n += static_cast<ssize_t>(more);
   }
   return n;
+}
+
+ssize_t Connection::Receive(const BatchedRead& batched) {
+  const ssize_t n = batched.result.value_or(0);
+  if (n <= 0) {
+    errno = static_cast<int>(-n);
+    return n < 0 ? -1 : 0;
+  }
+  const auto bytes = static_cast<size_t>(n);
+  KIWI_CHECK(bytes <= input_.room(), "a batched read fits into the input buffer");
+  std::memcpy(input_.tail(), batched.buffer.data(), bytes);
+  input_.Commit(bytes);
+  // A pipeline that is cut here would become two batches. The next poll reports an end of input.
+  return bytes < batched.buffer.size() ? n : n + std::max<ssize_t>(0, Receive());
 }
 
 // Points input_ at the memory to read into: the loop's slab, or a private block for a large value.
@@ -289,6 +320,16 @@ void Connection::WriteNow() {
   std::erase(loop_->dirty, this);
   FlushDirty();
   if (loop_->dirty.empty()) loop_->arena.Reset();
+}
+
+std::string_view Connection::BatchableOutput() const {
+  return open() && tls_ == nullptr && !suspended() && !pinned_ ? output_.OnlyPiece()
+                                                               : std::string_view();
+}
+
+void Connection::OnBatchSent(size_t bytes) {
+  output_.Drop(bytes);
+  Count(loop_->counters.bytes_out, bytes);
 }
 
 void Connection::FlushDirty() {

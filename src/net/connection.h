@@ -2,7 +2,7 @@
 // loop's thread. It owns its descriptor, which lets it move to another loop (see
 // docs/decisions/001-connection-owns-its-descriptor.md).
 //
-// Output is buffered, and the loop writes it with one system call at the end of its iteration.
+// Output is buffered, and the loop writes it at the end of its iteration.
 // Whatever the socket does not accept is sent once it is writable again. A handler may call any
 // method at any time, even inside its own callbacks, because a connection is destroyed only at the
 // end of an iteration.
@@ -15,6 +15,8 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -144,12 +146,24 @@ class Connection final : private LoopTask {
   friend struct Loop::Impl;
   friend Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tls);
   enum class State : uint8_t { kOpen, kMoving, kClosing };
+  // A read that the loop has made for this connection. `result` is a SocketBatch::Result.
+  struct BatchedRead {
+    std::span<char> buffer;
+    std::optional<ssize_t> result;
+  };
 
   Connection(Loop::Impl& loop, int fd, std::shared_ptr<tls::Session> tls);  // owns fd
 
   // --- for the loop ---
   bool Attach();  // Adds the connection to loop_'s list and starts polling.
   bool open() const { return state_ == State::kOpen; }
+  // Returns true if the next read may be part of a SocketBatch.
+  bool MayBatchRead() const;
+  // Reads the input that the last poll has reported. It begins with `batched`, unless that is null.
+  void ReadReported(const BatchedRead* batched);
+  // Returns the output if a SocketBatch may send it, and otherwise nothing.
+  std::string_view BatchableOutput() const;
+  void OnBatchSent(size_t bytes);
   void FlushDirty();
   // Destroys the connection if it is closing, or passes it to its new loop if it is moving.
   void LeaveLoop();
@@ -162,11 +176,12 @@ class Connection final : private LoopTask {
   // Each returns true if it has put the connection into its list.
   bool AwaitTurn();
   bool AwaitRoom();
-  void ReadInput();
-  size_t Read();
+  void ReadInput(const BatchedRead* batched = nullptr);
+  size_t Read(const BatchedRead* batched);
   void PrepareRead();
   // Reads once into input_, and returns what recv would.
   ssize_t Receive();
+  ssize_t Receive(const BatchedRead& batched);
   void OnSocketError(int error);
   bool Flush();  // Returns false if an error has closed the connection.
   void OnFlushed();
@@ -188,6 +203,7 @@ class Connection final : private LoopTask {
   State state_ = State::kOpen;
   bool pinned_ = false;
   bool paused_ = false;
+  bool reported_ = false;     // The connection is in Loop::Impl::readable.
   bool queued_ = false;       // The connection is in Loop::Impl::queued.
   bool awaits_turn_ = false;  // The connection is in Loop::Impl::turns.
   scheduler::Priority priority_ = scheduler::Priority::kNormal;

@@ -5,11 +5,15 @@
 #include <uv.h>
 
 #include <algorithm>
+#include <array>
+#include <csignal>
+#include <span>
 #include <tuple>
 #include <utility>
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/log.h"
 #include "base/thread.h"
 #include "net/connection.h"
@@ -26,6 +30,15 @@ thread_local const Loop::Impl* current_loop = nullptr;
 constexpr int kTaskRounds = 4;
 constexpr int kFlushRounds = 4;
 constexpr int64_t kLingerCheckMs = 1000;
+// Longer input takes a second read, by a call of its own.
+constexpr size_t kBatchedReadBytes = kSlabCarryMax / 2;
+
+// Splits `all` into groups that fit into a SocketBatch.
+void ForEachGroup(std::span<Connection* const> all,
+                  FunctionRef<void(std::span<Connection* const>)> visit) {
+  for (size_t i = 0; i < all.size(); i += SocketBatch::kOperationsMax)
+    visit(all.subspan(i, std::min(all.size() - i, SocketBatch::kOperationsMax)));
+}
 
 class FunctionTask final : public LoopTask {
  public:
@@ -100,13 +113,38 @@ Loop::Impl::Impl(Loop* self, const LoopOptions& o)
   init(check);
   init(idle);
   uv_prepare_start(&prepare, [](uv_prepare_t* h) { static_cast<Impl*>(h->data)->EndIteration(); });
-  uv_check_start(&check, [](uv_check_t* h) { static_cast<Impl*>(h->data)->OnPollReturned(); });
+  uv_check_start(&check, [](uv_check_t* h) {
+    static_cast<Impl*>(h->data)->OnPollReturned();
+    static_cast<Impl*>(h->data)->ReadReadable();
+  });
 }
 
 void Loop::Impl::OnPollReturned() {
   if (woke_ns.load(std::memory_order_relaxed) != 0) return;
   sleeping.store(false, std::memory_order_relaxed);
   woke_ns.store(SystemClock().MonotonicNs(), std::memory_order_relaxed);
+}
+
+void Loop::Impl::ReadReadable() {
+  ForEachGroup(readable, [this](std::span<Connection* const> group) { ReadTogether(group); });
+  readable.clear();
+}
+
+// The handlers get their input in the order of `group`, whichever way it is read.
+void Loop::Impl::ReadTogether(std::span<Connection* const> group) {
+  if (!batch.Pays(group.size()) || input_full() || !queued.empty()) {
+    for (Connection* const connection : group) connection->ReadReported(nullptr);
+    return;
+  }
+  batch_input.resize(SocketBatch::kOperationsMax * kBatchedReadBytes);
+  std::array<Connection::BatchedRead, SocketBatch::kOperationsMax> reads;
+  for (size_t i = 0; i < group.size(); ++i) {
+    reads[i].buffer = std::span(batch_input).subspan(i * kBatchedReadBytes, kBatchedReadBytes);
+    if (group[i]->MayBatchRead()) batch.Read(group[i]->fd(), reads[i].buffer, &reads[i].result);
+  }
+  Count(counters.batched, batch.Run());
+  for (size_t i = 0; i < group.size(); ++i)
+    group[i]->ReadReported(reads[i].result ? &reads[i] : nullptr);
 }
 
 // Runs right before libuv computes the timeout of its next poll.
@@ -180,15 +218,32 @@ void Loop::Impl::RunTasks() {
 
 void Loop::Impl::FlushOutput() {
   for (int round = 0; round < kFlushRounds && !dirty.empty(); ++round) {
-    std::vector<Connection*> batch;
-    batch.swap(dirty);
-    for (Connection* connection : batch) connection->FlushDirty();
+    std::vector<Connection*> flushing;
+    flushing.swap(dirty);
+    ForEachGroup(flushing, [this](std::span<Connection* const> group) { WriteTogether(group); });
     if (dirty.empty()) {  // The usual case. Reuse the vector's memory.
-      batch.clear();
-      dirty.swap(batch);
+      flushing.clear();
+      dirty.swap(flushing);
     }
   }
   if (dirty.empty()) arena.Reset();
+}
+
+// FlushDirty sends whatever the batch has not, and so also finds any error.
+void Loop::Impl::WriteTogether(std::span<Connection* const> group) {
+  if (batch.Pays(group.size())) {
+    std::array<SocketBatch::Result, SocketBatch::kOperationsMax> sent;
+    for (size_t i = 0; i < group.size(); ++i) {
+      if (const std::string_view bytes = group[i]->BatchableOutput(); !bytes.empty())
+        batch.Write(group[i]->fd(), bytes, &sent[i]);
+    }
+    Count(counters.batched, batch.Run());
+    for (size_t i = 0; i < group.size(); ++i) {
+      if (const ssize_t bytes = sent[i].value_or(0); bytes > 0)
+        group[i]->OnBatchSent(static_cast<size_t>(bytes));
+    }
+  }
+  for (Connection* const connection : group) connection->FlushDirty();
 }
 
 void Loop::Impl::Leave() {
@@ -227,6 +282,10 @@ bool Loop::Impl::OpenAlarm() {
 
 void Loop::Impl::Run() {
   current_loop = this;
+  sigset_t pipe;  // See SocketBatch.
+  sigemptyset(&pipe);
+  sigaddset(&pipe, SIGPIPE);
+  pthread_sigmask(SIG_BLOCK, &pipe, nullptr);
   uv_run(&uv, UV_RUN_DEFAULT);
   Shutdown();
 }
@@ -360,6 +419,7 @@ LoopStats Loop::stats() const {
   s.bytes_in = c.bytes_in.load(std::memory_order_relaxed);
   s.flushes = c.flushes.load(std::memory_order_relaxed);
   s.bytes_out = c.bytes_out.load(std::memory_order_relaxed);
+  s.batched = c.batched.load(std::memory_order_relaxed);
   return s;
 }
 

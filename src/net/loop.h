@@ -2,8 +2,8 @@
 //
 // An iteration first reads once from each readable socket. It then runs the tasks that other
 // threads have posted, calls the end-of-iteration hook (in which the server gives one priority
-// its turn), and finally writes each connection's output with one system call. So all replies of an
-// iteration are sent together.
+// its turn), and finally writes each connection's output. So all replies of an iteration are sent
+// together. Many sockets share one system call for reading, and one for writing (socket_batch.h).
 //
 // A connection of a sliced priority is not read when it becomes readable. It waits in a list until
 // the hook gives that priority a turn (ReadNext), so that its input costs nothing before then.
@@ -59,6 +59,7 @@ struct LoopStats {
   uint64_t bytes_in = 0;
   uint64_t flushes = 0;  // attempts to write a connection's output
   uint64_t bytes_out = 0;
+  uint64_t batched = 0;  // reads and writes that have shared a system call
 };
 
 class Loop {

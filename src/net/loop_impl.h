@@ -13,12 +13,14 @@
 #include <list>
 #include <map>
 #include <memory>
+#include <span>
 #include <thread>
 #include <vector>
 
 #include "base/check.h"
 #include "net/buffers.h"
 #include "net/loop.h"
+#include "net/socket_batch.h"
 
 namespace kiwi::net {
 
@@ -149,11 +151,14 @@ struct Loop::Impl {
 
   // Call before handling any event of a poll. Idempotent within an iteration.
   void OnPollReturned();
+  void ReadReadable();
+  void ReadTogether(std::span<Connection* const> group);
   void EndIteration();
   void RunTasks();
   void ReadQueued();  // Reads from `queued` while the held input is below its limit.
   bool input_full() const { return held_input >= held_input_max.load(std::memory_order_relaxed); }
   void FlushOutput();
+  void WriteTogether(std::span<Connection* const> group);
   void Leave();  // Destroys or hands over the connections in `leaving`.
   bool DecideToBlock(bool work_left);
   void SetPollBlocks(bool blocks);
@@ -197,10 +202,13 @@ struct Loop::Impl {
   alignas(64) InputBlock slab;  // Read buffer shared by this loop's connections. Never null.
   size_t slab_used = 0;
   OutputArena arena;
+  SocketBatch batch;
+  std::vector<char> batch_input;  // For each read of a batch, kBatchedReadBytes.
   std::vector<Connection*> connections;
-  std::vector<Connection*> dirty;    // Connections with output to flush.
-  std::vector<Connection*> leaving;  // Connections to close or move after this iteration.
-  std::deque<Connection*> queued;    // Connections that wait until less input is held.
+  std::vector<Connection*> readable;  // In the order in which the last poll reported them.
+  std::vector<Connection*> dirty;     // Connections with output to flush.
+  std::vector<Connection*> leaving;   // Connections to close or move after this iteration.
+  std::deque<Connection*> queued;     // Connections that wait until less input is held.
   // Readable connections that wait for Loop::ReadNext, by priority.
   std::array<std::deque<Connection*>, scheduler::kPriorityCount> turns;
   scheduler::Priority sliced_from = scheduler::Priority::kLow;
@@ -226,6 +234,7 @@ struct Loop::Impl {
 
   struct Counters {
     std::atomic<uint64_t> iterations{0}, tasks{0}, reads{0}, bytes_in{0}, flushes{0}, bytes_out{0};
+    std::atomic<uint64_t> batched{0};
   } counters;
 };
 
