@@ -680,7 +680,7 @@ void BatchRunner::Complete(Batch& batch) {
   if (outcome.times.sampled) outcome.times.completed = Ticks::Now();
   net::Loop& home = batch.session().loop();
   if (&home == CurrentLoop()) {
-    batch.on_return().RunOnLoop();
+    LoopState::Of(home).Return(batch.on_return());
   } else {
     home.Post(&batch.on_return());
   }

@@ -111,6 +111,14 @@ void LoopState::ResubmitWaiting() {
   }
 }
 
+void LoopState::DeferReturnsDuring(FunctionRef<void()> apply) {
+  defers_returns_ = true;
+  apply();
+  defers_returns_ = false;
+  for (net::LoopTask* const on_return : returned_) on_return->RunOnLoop();
+  returned_.clear();
+}
+
 void LoopState::CountResponse(uint64_t ns) {
   response_ns_.store(response_ns_.load(std::memory_order_relaxed) + ns, std::memory_order_relaxed);
   responses_.store(responses_.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);

@@ -182,6 +182,14 @@ class LoopState {
   void StopWaiting(WaitPosition position) { waiting_.erase(position); }
   void ResubmitWaiting();
 
+  // Hands a batch back to its session, by running Batch::on_return.
+  void Return(net::LoopTask& on_return) {
+    defers_returns_ ? returned_.push_back(&on_return) : on_return.RunOnLoop();
+  }
+  // Runs `apply`, and only then hands back the batches that it has finished. Their sessions would
+  // otherwise send replies and parse requests under the apply lock.
+  void DeferReturnsDuring(FunctionRef<void()> apply);
+
   // Records the time from dequeuing a batch until its replies were ready.
   void CountResponse(uint64_t ns);
   // Records the time from submitting a batch until its replies were ready. `delayed` is true if it
@@ -206,6 +214,8 @@ class LoopState {
   Backpressure* const backpressure_;
   std::unordered_map<uint64_t, Member*> sessions_;
   std::list<Member*> waiting_;
+  bool defers_returns_ = false;
+  std::vector<net::LoopTask*> returned_;
   BreakerWatch watch_;
   UpcomingKeys upcoming_keys_;
   LatencySum delayed_;

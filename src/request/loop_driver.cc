@@ -69,7 +69,8 @@ bool LoopDriver::RunTurn(net::Loop& loop) {
   const Priority sliced_from = dispatcher_->sliced_from(loop.woke_ns());
   if (loop.woke_ns() != 0) loop.SliceFrom(sliced_from);
   state.upcoming_keys().Prefetch(engine_->keyspace());
-  if (scheduler::Task* const task = channel.TryPop(Priority::kCritical)) task->Run();
+  if (scheduler::Task* const task = channel.TryPop(Priority::kCritical))
+    state.DeferReturnsDuring([task] { task->Run(); });
 
   const auto waiting = [&] { return channel.waiting() | loop.waiting_priorities(); };
   if (const scheduler::PrioritySet clients = waiting() & ~SetOf(Priority::kCritical);
@@ -90,7 +91,7 @@ bool LoopDriver::RunTurn(net::Loop& loop) {
     }
     state.picker().Charge(turn, spent_ns, clients);
   }
-  engine_->node().Kick(MayBlock::kNo);
+  state.DeferReturnsDuring([this] { engine_->node().Kick(MayBlock::kNo); });
   connection::PushQueue::Wake();
   pubsub_->TellChanges();
   return waiting() != 0;
