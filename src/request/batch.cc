@@ -17,7 +17,7 @@ namespace kiwi::request {
 void Requests::Clear() {
   ClearBounded(&args_);
   ClearBounded(&items_);
-  kept_.clear();
+  if (!kept_.empty()) kept_.clear();
   block_.Reset();
   input_bytes_ = 0;
   cost_ns_ = 0;
@@ -106,6 +106,8 @@ void Pass::Clear() {
 }
 
 void Batch::Reset() {
+  if (submission.since_ns == 0 && requests.empty() && requests.bytes_held() == 0) return;
+  submission = {};
   requests.Clear();
   trace_id = nullptr;
   pass.Clear();

@@ -4,7 +4,7 @@
 
 #include <algorithm>
 #include <atomic>
-#include <functional>
+#include <iterator>
 #include <utility>
 #include <vector>
 
@@ -30,19 +30,13 @@ class TaskQueue {
   }
 
   // Calls must not overlap. A ticket below the reading of the counter is safe to take: any push
-  // that had ended before it was issued is in the heap, which was filled after the reading.
+  // that had ended before it was issued is in sorted_, which was filled after the reading.
   Task* TryPop() {
-    while (heap_.empty() || heap_.front().first >= reading_) {
-      reading_ = tickets_.load(std::memory_order_seq_cst);
-      for (Entry entry; queue_.try_dequeue(entry);) {
-        heap_.push_back(entry);
-        std::ranges::push_heap(heap_, std::greater<>());
-      }
-      if (heap_.empty()) return nullptr;
+    while (next_ == sorted_.size() || sorted_[next_].first >= reading_) {
+      Refill();
+      if (sorted_.empty()) return nullptr;
     }
-    std::ranges::pop_heap(heap_, std::greater<>());
-    Task* const task = heap_.back().second;
-    heap_.pop_back();
+    Task* const task = sorted_[next_++].second;
     taken_.store(taken_.load(std::memory_order_relaxed) + 1, std::memory_order_release);
     return task;
   }
@@ -56,11 +50,22 @@ class TaskQueue {
  private:
   using Entry = std::pair<uint64_t, Task*>;
 
+  void Refill() {
+    constexpr size_t kAtOnce = 64;
+    sorted_.erase(sorted_.begin(), sorted_.begin() + static_cast<ptrdiff_t>(next_));
+    next_ = 0;
+    reading_ = tickets_.load(std::memory_order_seq_cst);
+    while (queue_.try_dequeue_bulk(std::back_inserter(sorted_), kAtOnce) == kAtOnce) {
+    }
+    if (!std::ranges::is_sorted(sorted_)) std::ranges::sort(sorted_);
+  }
+
   moodycamel::ConcurrentQueue<Entry> queue_;
   alignas(64) std::atomic<uint64_t> tickets_{0};
   alignas(64) std::atomic<uint64_t> taken_{0};
   uint64_t reading_ = 0;
-  std::vector<Entry> heap_;
+  std::vector<Entry> sorted_;
+  size_t next_ = 0;  // The entries of sorted_ before this one have been taken.
 };
 
 }  // namespace
