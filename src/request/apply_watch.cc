@@ -30,7 +30,7 @@ namespace {
 
 // A thread can fill about 50 MB of new memory between two samples.
 constexpr int64_t kLookMs = 25;
-constexpr int64_t kIdleLookMs = 50;  // Applies while the last look found the applier idle.
+constexpr int64_t kIdleLookMs = 1000;
 // A record is marked in advance once it has run this long, or has grown the process by this much.
 constexpr int64_t kSlowMs = 200;
 constexpr uint64_t kGrownBytes = 16 << 20;
@@ -40,7 +40,7 @@ constexpr int64_t kStallLogIntervalMsMax = 60'000;
 // times higher while the record may be waiting for the disk.
 constexpr int64_t kBlockedMsMax = 10'000;
 constexpr int64_t kDiskWaitFactor = 30;
-constexpr int64_t kLooksPerFileRetry = 5000 / kIdleLookMs;
+constexpr int64_t kLooksPerFileRetry = 5000 / kLookMs;
 constexpr uint32_t kDoublingsMax = 10;
 
 // No correct record needs more memory than the sum of these allowances, apart from the buffers of
@@ -438,8 +438,8 @@ ApplyWatch::Sample ApplyWatch::TakeSample() const {
 void ApplyWatch::Run() {
   bool replaying = true;
   int64_t looks = 0;
-  bool idle = false;
-  for (Sample last; thread_.Sleep((idle ? kIdleLookMs : kLookMs) * 1ms);) {
+  for (Sample last; thread_.Sleep((thread_.Idle() ? kIdleLookMs : kLookMs) * 1ms);) {
+    if (file_missing_ || replaying) thread_.NoteActivity();
     if (++looks % kLooksPerFileRetry == 0 && file_missing_) {
       MutexLock lock(file_mu_);
       (void)OpenAndSync();
@@ -451,9 +451,8 @@ void ApplyWatch::Run() {
       Write(rule_.idle, last_run_.command);
     }
     const Sample sample = TakeSample();
-    const bool unchanged = std::exchange(last, sample) == sample;
-    idle = unchanged && sample.name == nullptr;
-    if (unchanged && !idle) Follow(sample);
+    if (sample.name != nullptr) thread_.NoteActivity();
+    if (std::exchange(last, sample) == sample && sample.name != nullptr) Follow(sample);
   }
 }
 

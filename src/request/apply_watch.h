@@ -77,6 +77,7 @@ class ApplyWatch {
     if (tracing_) [[unlikely]]
       Trace(name);
     name_.store(name, std::memory_order_release);
+    thread_.NoteActivity();
   }
   // Call this before the record's locks are released. After a slow record, and once after each
   // start, it waits for the disk.

@@ -145,6 +145,7 @@ bool Dispatcher::Submit(Batch& batch) {
   }
   if (Holds(batch)) return false;
   under_way_.fetch_add(1, std::memory_order_relaxed);
+  on_submit_();
   const Priority priority = batch.priority();
   if (priority == Priority::kHigh) [[unlikely]] {
     // Threads rarely write the shared time.

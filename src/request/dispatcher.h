@@ -7,11 +7,15 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <list>
 #include <memory>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
+#include <vector>
 
+#include "base/function_ref.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/scheduler/recent_min.h"
 #include "commands/core/command.h"
@@ -255,6 +259,8 @@ class Dispatcher {
                ? scheduler::Priority::kNormal
                : scheduler::Priority::kLow;
   }
+  // Sets a cheap callback for each submitted batch. Call before the loops start.
+  void SetOnSubmit(std::function<void()> on_submit) { on_submit_ = std::move(on_submit); }
   void SetInlineExecution(bool on) { inline_execution_ = on; }
   // Notes that a submitted batch is back in its session with all replies written.
   void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }
@@ -290,6 +296,7 @@ class Dispatcher {
   Breaker& breaker_;
   Backpressure& backpressure_;
   net::LoopPool& loops_;
+  std::function<void()> on_submit_ = [] {};
   std::atomic<size_t> under_way_{0};
   std::atomic<bool> draining_{false};
   std::atomic<bool> inline_execution_{true};

@@ -124,7 +124,9 @@ PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options, const Sources& 
     : sources_(sources),
       options_(options),
       scaler_(options.scaler),
-      thread_("kiwi-scaler", &sources.node->runtime(), runtime::Phase::kBeforeDrain) {}
+      thread_("kiwi-scaler", &sources.node->runtime(), runtime::Phase::kBeforeDrain) {
+  sources.dispatcher->SetOnSubmit([this] { thread_.NoteActivity(); });
+}
 
 Status PoolAutoscaler::Start() {
   return thread_.StartLoop([this] { Run(); });
@@ -200,14 +202,15 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
 }
 
 void PoolAutoscaler::Run() {
-  // An idle server is observed half as often, which still lets a pool grow within 100 ms.
-  for (bool idle = false; thread_.Sleep(options().scaler.interval_ms * (idle ? 2ms : 1ms));) {
+  while (thread_.Sleep(thread_.Idle() ? 1000ms : options().scaler.interval_ms * 1ms)) {
     scheduler::ScalerDecision decision;
     {
       MutexLock lock(mu_);
-      const uint64_t commands_before = seen_.commands_done;
       seen_ = Observe();
-      idle = seen_.commands_done == commands_before && sources_.dispatcher->under_way() == 0;
+      if (seen_.storage_queued > 0 || seen_.storage_busy_percent > 0 ||
+          seen_.storage_threads > options_.scaler.storage.min ||
+          sources_.loops->alive() > options_.scaler.network.min)
+        thread_.NoteActivity();
       decided_ = decision = Decide();
     }
     Resize(decision);
@@ -220,9 +223,8 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   const std::map<const net::Loop*, int64_t> before = std::exchange(busy_ns_, {});
   std::map<const net::Loop*, int64_t> totals;
   int64_t busy_ns = 0;
-  uint64_t low_taken = 0;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
-    low_taken += request::LoopState::Of(loop).channel().taken(scheduler::Priority::kLow);
+    o->low_batches += request::LoopState::Of(loop).channel().taken(scheduler::Priority::kLow);
     o->network_queued += loop.waiting();
     const int64_t total_ns = loop.total_busy_ns();
     totals[&loop] = total_ns;
@@ -233,12 +235,9 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   busy_ns_ = std::move(totals);
   o->network_threads = sources_.loops->size();
   o->network_busy_percent = PercentOf(busy_ns, passed_ns * o->network_threads);
-  // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.
-  if (std::exchange(low_taken_, low_taken) < low_taken) low_until_ns_ = now_ns + 1000 * kNsPerMs;
-  const bool runs_low = now_ns < low_until_ns_;
   if (o->network_busy_percent >= options_.scaler.busy_high_percent &&
       o->network_threads < options_.scaler.network.max) {
-    o->idle_cores = idle_cores_.Measure(now_ns) - (runs_low ? 1 : 0);
+    o->idle_cores = idle_cores_.Measure(now_ns);
   } else {
     idle_cores_.Reset();
   }

@@ -1,6 +1,6 @@
-// Resizes the pools of net loops and workers. Every few milliseconds it samples their load,
-// and asks the scaler (base/scheduler/scaler.h). It has its own thread, because resizing may wait
-// for other threads.
+// Resizes the pools of net loops and workers. While the server has work, it samples their load
+// every few milliseconds, and asks the scaler (base/scheduler/scaler.h). It has its own thread,
+// because resizing may wait for other threads.
 #pragma once
 
 #include <array>
@@ -39,14 +39,14 @@ AutoscalerOptions CompleteAutoscalerOptions(AutoscalerOptions options);
 // Thread-safe.
 class PoolAutoscaler {
  public:
-  // These objects must outlive the autoscaler. Its constructor only stores the pointers.
+  // These objects must outlive the autoscaler. The dispatcher must be constructed already.
   struct Sources {
     net::LoopPool* loops = nullptr;
     scheduler::WorkerPool* workers = nullptr;
     const scheduler::PriorityChannel* channel = nullptr;
     const request::Stats* stats = nullptr;
     const request::Backpressure* backpressure = nullptr;
-    const request::Dispatcher* dispatcher = nullptr;
+    request::Dispatcher* dispatcher = nullptr;
     raft::Node* node = nullptr;
     Clock* clock = nullptr;
   };
@@ -79,8 +79,6 @@ class PoolAutoscaler {
   int64_t sampled_at_ns_ KIWI_GUARDED_BY(mu_) = 0;
   std::map<const net::Loop*, int64_t> busy_ns_ KIWI_GUARDED_BY(mu_);
   IdleCores idle_cores_ KIWI_GUARDED_BY(mu_);
-  uint64_t low_taken_ KIWI_GUARDED_BY(mu_) = 0;    // The loops' Low batches at the last sample.
-  int64_t low_until_ns_ KIWI_GUARDED_BY(mu_) = 0;  // A second after that count last grew.
   // The response latency of the previous sample, reused if requests are in flight but none has
   // finished.
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;

@@ -91,6 +91,15 @@ bool Service::Sleep(Duration duration) {
   return !stopping_;
 }
 
+bool Service::Idle() {
+  constexpr int64_t kIdleAfterNs = 1000 * kNsPerMs;
+  const int64_t now_ns = NowNs();
+  Activity found = Activity::kRecent;
+  if (activity_.compare_exchange_strong(found, Activity::kSeen)) active_ns_ = now_ns;
+  return now_ns - active_ns_ >= kIdleAfterNs &&
+         activity_.compare_exchange_strong(found, Activity::kIdle);
+}
+
 void Service::AwaitWork() {
   for (int64_t now_ns = NowNs(); tasks_.empty() && !stopping_ && now_ns < wake_ns_;
        now_ns = NowNs())

@@ -59,12 +59,24 @@ class Service {
   // Only for the loop. Returns false once the service is stopping.
   bool Sleep(Duration duration) KIWI_EXCLUDES(mu_);
 
+  // These two let the periodic work of an idle node sleep longer. Any thread may note activity,
+  // which usually costs one load.
+  void NoteActivity() {
+    if (activity_.load(std::memory_order_relaxed) != Activity::kRecent &&
+        activity_.exchange(Activity::kRecent) == Activity::kIdle)
+      Wake();
+  }
+  // Only for the service's thread. Returns true if its calls have found no activity for a second.
+  // The next NoteActivity then calls Wake.
+  bool Idle();
+
   bool started() const { return started_; }
   bool stopping() const { return stopping_; }
   const StopFlag& stop_flag() const { return stopping_; }
 
  private:
   friend class Runtime;
+  enum class Activity : uint8_t { kRecent, kSeen, kIdle };
 
   int64_t NowNs() const;
   Status Launch(std::function<void()> run) KIWI_REQUIRES(mu_);
@@ -82,6 +94,8 @@ class Service {
   Duration period_ = kNever;
   std::function<void()> tick_;
   std::thread thread_;
+  std::atomic<Activity> activity_{Activity::kRecent};
+  int64_t active_ns_ = 0;  // When Idle last found activity.
 
   Mutex mu_;
   CondVar changed_;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <cmath>
+#include <utility>
 
 namespace kiwi::scheduler {
 
@@ -205,7 +206,9 @@ PoolInput Scaler::NetworkInput(const Observation& o) const {
   in.pressure = PressureOf(
       queue_load >= 1 || busy_load >= 1,
       short_queue && o.network_busy_percent * o.network_threads <= options_.busy_low_percent);
-  in.may_grow = queue_load >= 1 || o.idle_cores >= kIdleCore;
+  // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.
+  const double reserved_cores = o.now_ms < low_until_ms_ ? 1 : 0;
+  in.may_grow = queue_load >= 1 || o.idle_cores - reserved_cores >= kIdleCore;
   in.may_shrink =
       short_queue && std::round(average_network_busy_percent_) <= options_.busy_low_percent;
   return in;
@@ -239,6 +242,7 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
 
 ScalerDecision Scaler::Evaluate(const Observation& o) {
   AverageBusy(o);
+  if (std::exchange(low_batches_, o.low_batches) < o.low_batches) low_until_ms_ = o.now_ms + 1000;
   const PoolInput storage = StorageInput(o);
   PoolInput network = NetworkInput(o);
   ScalerDecision decision;

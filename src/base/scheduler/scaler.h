@@ -173,6 +173,7 @@ struct Observation {
   // Totals since the start.
   uint64_t backpressure_events = 0;
   uint64_t commands_done = 0;
+  uint64_t low_batches = 0;  // Those of Low priority that the present loops have run.
 };
 
 struct ScalerDecision {
@@ -213,6 +214,8 @@ class Scaler {
   std::deque<Sample> backpressure_;
   int64_t pause_until_ms_ = 0;
   int64_t observed_at_ms_ = 0;
+  uint64_t low_batches_ = 0;
+  int64_t low_until_ms_ = 0;  // A second after low_batches_ last grew.
   double average_network_busy_percent_ = 0;
   double average_storage_busy_percent_ = 0;
 };

@@ -15,7 +15,7 @@ namespace kiwi::scheduler {
 namespace {
 
 // An idle worker checks for work this often, as a safety net for lost wake-ups.
-constexpr int kIdlePollMs = 500;
+constexpr int kIdlePollMs = 2000;
 constexpr uint64_t kThreadCacheNs = 1'000'000'000;
 
 // Written only by its own thread, and read by any. Aligned to avoid false sharing.

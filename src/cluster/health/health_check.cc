@@ -168,7 +168,7 @@ int64_t HealthCheck::NowMs() const { return local_.clock->MonotonicNs() / kNsPer
 
 Status HealthCheck::Start() {
   Tick();
-  return thread_.Start(kHealthTickMs * 1ms, [this] { Tick(); });
+  return thread_.Start(kProbeIntervalMs * 1ms, [this] { Tick(); });
 }
 
 void HealthCheck::SetReplayingAlone(bool replaying) {
@@ -190,6 +190,7 @@ void HealthCheck::Tick() {
   }
   Current();
   const MemberHealth own = HealthOf(local_.node().id()).value_or(MemberHealth());
+  if (local_.cluster != nullptr || !own.ready) thread_.WakeAfter(kHealthTickMs * 1ms);
   if (now_ms < next_question_ms_ && own.conditions == sent_.conditions) return;
   next_question_ms_ = now_ms + interval_ms;
   sent_ = own;

@@ -158,7 +158,7 @@ void JobService::Load() {
 
 Status JobService::Start() {
   plan_at_ns_ = local_.clock->MonotonicNs() + kLeaderlessNs;
-  return thread_.Start(kJobTickMs * 1ms, [this] { Tick(); });
+  return thread_.Start(1s, [this] { Tick(); });
 }
 
 // --- The stored job ---
@@ -290,6 +290,7 @@ void JobService::CheckConditions(health::ConditionList& out) const {
 void JobService::Tick() {
   healer_.Tick();
   const std::shared_ptr<const Stored> stored = held();
+  if (local_.cluster != nullptr || stored != nullptr) thread_.WakeAfter(kJobTickMs * 1ms);
   if (stored == nullptr) return RecoverAfterPowerCut();
   // The view of a node that is about to restart with a join token mixes both generations.
   if (identity_.ExpectsRestart()) return;

@@ -247,6 +247,15 @@ void Core::Tick(uint64_t count) {
   }
 }
 
+int Core::QuiescentTicks() const {
+  if (leader_ == kNoNode || commit_ != log_.LastIndex() || recovery_ || !error_.ok()) return 0;
+  if (role_ != Role::kLeader)
+    return election_elapsed_ + HeartbeatInterval() <= election_timeout_ ? HeartbeatInterval() : 0;
+  if (transferee_ != kNoNode || !LeasesDrained()) return 0;
+  if (progress_.size() == 1) return options_.election_ticks;
+  return std::max(1, HeartbeatInterval() - heartbeat_elapsed_);
+}
+
 // Advances the timers by the ticks that were missed while the host was paused.
 void Core::PassTimers(int ticks) {
   election_elapsed_ += std::min(ticks, HeartbeatInterval() - 1);

@@ -129,6 +129,10 @@ class Core {
   // interval of it counts against the election and quorum timeouts, because messages from peers may
   // still be waiting to be read.
   void Tick(uint64_t count = 1);
+  // Returns how many ticks the host may pass in one call without delaying a timer. Returns 0 unless
+  // the node is quiescent: it leads or hears its leader, and nothing waits for a commit, a transfer
+  // or a lease. Any input may end that.
+  int QuiescentTicks() const;
   // Starts an election at once, without waiting for the timer. In a cluster with one voter, the
   // node elects itself as soon as its vote is durable. Returns kFailedPrecondition if this node is
   // not a voter, or is recovering lost entries. Returns kBusy if a committed membership change is

@@ -19,6 +19,8 @@ namespace {
 constexpr int kWritesByProposer = 4;
 // How often the log thread runs its periodic tasks, even under load.
 constexpr int64_t kTurnNs = 100'000'000;
+// Replaces kTurnNs for the sleep after a second without writes.
+constexpr int64_t kIdleTurnNs = 500'000'000;
 constexpr int64_t kSyncIntervalNs = 1'000'000'000;
 // Maximum time by which group commit delays a sync to collect more writes.
 constexpr int64_t kGroupCommitDelayNsMax = 5'000'000;
@@ -94,9 +96,11 @@ void LogPersister::Run() {
   LogWriter& writer = *parts_.writer;
   int64_t next_sync_ns = parts_.clock->MonotonicNs();
   uint64_t turn_begin = Ticks::Now();
-  for (;;) {
+  for (uint64_t writes = 0;;) {
+    if (writer.writes() != writes) thread_.NoteActivity();
+    writes = writer.writes();
     if (!driver.storage_failed() && !driver.stopping())
-      writer.Sleep(std::chrono::nanoseconds(kTurnNs));
+      writer.Sleep(std::chrono::nanoseconds(thread_.Idle() ? kIdleTurnNs : kTurnNs));
     if (driver.storage_failed()) Recover();
     if (driver.storage_failed()) {
       if (driver.stopping()) return;

@@ -65,7 +65,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .writer = &writer_,
                          .schedule_apply = [this](bool fast) { schedule_apply_(fast); },
                          .has_listeners = [this] { return has_listeners_(); },
-                         .on_leasing = [this] { tick_thread_.Wake(); }}),
+                         .on_leasing = [this] { tick_thread_.Wake(); },
+                         .on_activity = [this] { tick_thread_.NoteActivity(); }}),
       poison_(options_, &driver_, &applied_, clock, &runtime_),
       applier_(options_, {.machine = machine,
                           .log = log,
@@ -149,6 +150,9 @@ Result<bool> Node::ServeAlone(int64_t patience_ms) {
 }
 
 bool Node::AwaitTick() {
+  if (storage_failed() || poison_.holds()) tick_thread_.NoteActivity();
+  if (tick_thread_.Idle())
+    return tick_thread_.Sleep(runtime::Duration(std::max(kNsPerMs, driver_.NsUntilDeadline())));
   const int64_t end_ns = SystemClock().MonotonicNs() + options_.tick_ns();
   for (int64_t ns = options_.tick_ns(); ns > 0; ns = end_ns - SystemClock().MonotonicNs()) {
     if (driver_.WatchLeases()) ns = std::min(ns, HoldMonitor::kPulseNs);

@@ -217,7 +217,8 @@ class Node {
 
  private:
   void RunTicks();
-  // Sleeps for a tick, and watches the read leases meanwhile. Returns false once the node stops.
+  // Sleeps for a tick, and watches the read leases meanwhile. An idle node sleeps until the core's
+  // next deadline instead. Returns false once the node stops.
   bool AwaitTick();
   // Sends the ReadIndex request that may be due. Returns false for kStale.
   bool KeepFresh(ReadIndexTracker::Freshness freshness);

@@ -126,6 +126,9 @@ PendingActions RaftDriver::ProcessReady() {
   BeginLeading();
   PublishLease();
   holds_.Observe(*core_, *parts_.clock);
+  if (core_->QuiescentTicks() == 0 || parts_.reads->any_waiting() ||
+      !parts_.proposer->queue().empty() || !participates())
+    parts_.on_activity();
 
   PendingActions actions{.wake_log = !log_work_.next().empty(),
                          .apply = !committed_.empty(),
@@ -312,13 +315,22 @@ bool RaftDriver::Tick() {
     if (participates() && core_->term() == 0 && !membership_.voters.empty() &&
         membership_.voters.front() == core_->id())
       (void)core_->Campaign();
-    if (ticks_ % kTicksBetweenTimeMessages == 0) BroadcastTime();
+    if (ticks_ >= time_message_tick_) {
+      time_message_tick_ = ticks_ + kTicksBetweenTimeMessages;
+      BroadcastTime();
+    }
     actions = ProcessReady();
     parts_.reads->TakeExpired(/*may_catch_up=*/leader() != kNoNode && !storage_failed(),
                               &actions.reads);
   }
   Dispatch(actions);
   return snapshot_wanted;
+}
+
+int64_t RaftDriver::NsUntilDeadline() const {
+  MutexLock lock(mu_);
+  const int64_t tick = static_cast<int64_t>(ticks_) + std::max(1, core_->QuiescentTicks());
+  return tick_base_ns_ + tick * options_.tick_ns() - parts_.clock->MonotonicNs();
 }
 
 bool RaftDriver::WatchLeases() {

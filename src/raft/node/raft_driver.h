@@ -73,6 +73,8 @@ class RaftDriver {
     std::function<bool()> has_listeners;
     // Reports that WatchLeases must be called again. Called under the driver's lock.
     std::function<void()> on_leasing;
+    // Reports that the node needs every tick for now. Called often, under the driver's lock.
+    std::function<void()> on_activity;
   };
   // The work that the caller of TakeLogWork, the log's current owner, is willing to do.
   struct WorkLimits {
@@ -122,6 +124,8 @@ class RaftDriver {
   // Passes the due ticks to the core. Returns true if a checkpoint must be written because a
   // follower needs a newer snapshot, but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
+  // Returns the time until Tick is due, which holds as long as Parts::on_activity is not called.
+  int64_t NsUntilDeadline() const KIWI_EXCLUDES(mu_);
   // Shows the HoldMonitor that this node runs. Returns true if followers hold read leases, and the
   // call must then be repeated after HoldMonitor::kPulseNs.
   bool WatchLeases() KIWI_EXCLUDES(mu_);
@@ -251,6 +255,7 @@ class RaftDriver {
   LogIndex snapshot_requested_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // monotonic time of tick 0
   uint64_t ticks_ KIWI_GUARDED_BY(mu_) = 0;
+  uint64_t time_message_tick_ KIWI_GUARDED_BY(mu_) = 0;  // when the next BroadcastTime is due
 };
 
 }  // namespace kiwi::raft

@@ -50,6 +50,7 @@ class CallHub final : public Calls, private LinkOwner {
   void Adopt(std::unique_ptr<Link> link);
   void Pump();
   bool WantsPump() const;
+  bool has_channels() const { return !dialed_.empty(); }  // If not, Tick has no call to time out.
   void Tick(int64_t now_ms);
   // StopTaking refuses new calls; call it before the loop stops. FailRemaining fails the calls that
   // are still open; call it after the loop has stopped.

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/address.h"
+#include "base/clock.h"
 #include "base/fields.h"
 #include "base/log.h"
 #include "base/mutex.h"
@@ -157,6 +158,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   std::map<std::shared_ptr<Peer>, std::vector<Dial>> dials_;  // for each peer in the table
   uint64_t redialed_for_faults_ = 0;
   uint64_t redialed_for_group_ = 0;
+  int64_t next_tick_ms_ = 0;
   std::array<std::atomic<uint64_t>, kLinkErrors> refused_{};
   int64_t refusals_since_ms_ = 0;
   uint64_t refusals_shown_ = 0;
@@ -190,6 +192,7 @@ constexpr std::string_view kMessageNames[] = {"?",
                                               "commit",
                                               "receipt"};
 constexpr size_t kUnknownMax = 64;
+// Once all peers are connected, the loop wakes only for traffic and pings, and ticks then.
 constexpr int64_t kTickMs = 50;
 
 TransportOptions Sanitized(TransportOptions o) {
@@ -236,10 +239,7 @@ TransportState::TransportState(const TransportOptions& options, TransportHandler
 Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
     : TransportState(options, handler), LinkSet(&shared_, &own_loop_), random_(EntropySeed()) {
   own_loop_.SetEndOfIteration([this] { return EndIteration(); });
-  own_loop_.AddTimer(kTickMs, [this] {
-    Tick();
-    calls_.Tick(MonotonicMs());
-  });
+  own_loop_.AddTimer(options_.ping_interval_ms / 2, [] {});
 }
 
 Transport::Impl::~Impl() { Stop(); }
@@ -256,6 +256,7 @@ Status Transport::Impl::Start() {
         [this] { return security_.has_room(); });
     KIWI_RETURN_IF_ERROR(listener_->Start());
   }
+  own_loop_.WakeAt(SystemClock().MonotonicNs());  // Opens the timer while descriptors are free.
   KIWI_RETURN_IF_ERROR(own_loop_.Start());
   started_ = true;
   return Status::Ok();
@@ -483,10 +484,20 @@ bool Transport::Impl::EndIteration() {
   redialed_for_faults_ = faults;
   redialed_for_group_ = group;
   const int64_t now_ms = MonotonicMs();
+  if (now_ms >= next_tick_ms_) {
+    next_tick_ms_ = now_ms + kTickMs;
+    Tick();
+    calls_.Tick(now_ms);
+  }
+  bool awaits_tick = calls_.has_channels() || faults_.active();
   for (auto& [peer, dials] : dials_) {
     if (redials) RedialNow(peer);
-    for (Dial& dial : dials) MaybeDial(peer, dial, now_ms);
+    for (Dial& dial : dials) {
+      MaybeDial(peer, dial, now_ms);
+      awaits_tick = awaits_tick || dial.record.expired();
+    }
   }
+  if (awaits_tick) own_loop_.WakeAt(next_tick_ms_ * kNsPerMs);
   ReleaseHeld();
   Pump();
   calls_.Pump();
