@@ -13,6 +13,7 @@
 #include <functional>
 #include <iterator>
 #include <map>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
@@ -424,6 +425,41 @@ complete -o default -F _kiwi_ctl kiwi-ctl
                      patterns, cases, FlagsOf(root));
 }
 
+// A heading of kiwi-ctl --help, and the names of the subcommands that are listed under it.
+struct HelpGroup {
+  const char* heading;
+  const char* names;
+};
+
+// Every top-level subcommand must appear here once, which ctl_conventions_test.py checks.
+constexpr HelpGroup kHelpGroups[] = {
+    {"Start a cluster", "cluster create import"},
+    {"Inspect a cluster", "status top trace"},
+    {"Maintain nodes", "ok-to-stop transfer checkpoint"},
+    {"Change the members", "add join promote remove replace address"},
+    {"Manage shards", "shard rebalance"},
+    {"Back up and restore", "backup archive restore check log"},
+    {"Repair after a failure", "recover salvage unban"},
+    {"Manage users and encryption keys", "load-users key rotate-key"},
+    {"Rehearse failures", "fault"},
+    {"Set up your shell", "completion"},
+};
+
+// Lists the subcommands in the order of kHelpGroups. CLI11's own groups would appear in the order
+// in which the subcommands are declared.
+class GroupedHelp : public CLI::Formatter {
+ public:
+  std::string make_subcommands(const CLI::App* app, CLI::AppFormatMode /*mode*/) const override {
+    std::string text;
+    for (const HelpGroup& group : kHelpGroups) {
+      text += fmt::format("\n{}:\n", group.heading);
+      std::istringstream names(group.names);
+      for (std::string name; names >> name;) text += make_subcommand(app->get_subcommand(name));
+    }
+    return text;
+  }
+};
+
 // Declares the same TLS flags as redis-cli, with `prefix` in front of each name.
 void AddTlsFlags(CLI::App* app, const std::string& prefix, TlsFlags* flags) {
   const auto add = [&](const char* name, std::string* value, const char* text, const char* help) {
@@ -459,7 +495,9 @@ class CommandLine {
     AddFault();
     AddLocalCluster();
     AddCompletion();
-    app_.footer(kHelpFooter);  // Subcommands would inherit the footer if it were set earlier.
+    // Subcommands would inherit the footer and the formatter if these were set earlier.
+    app_.footer(kHelpFooter);
+    app_.formatter(std::make_shared<GroupedHelp>());
   }
 
   // Returns the exit code. `argv` does not include the program's name.

@@ -48,8 +48,8 @@ def describe_commands(program, *words):
         text = text[:text.rindex("kiwi-ctl --help lists")]  # The page begins with the global flags.
         yield f".SS {escape(' '.join(words))}"
     yield from convert_help(text)
-    subcommands = text.partition("\nSubcommands:\n")[2].partition("\n\n")[0]
-    for name in re.findall(r"^  ([\w-]+)", subcommands, re.M):
+    groups = re.findall(r"\n\n(?!Options|Positionals)[A-Z][a-z ]*:((?:\n  .*)+)", text)
+    for name in re.findall(r"^  (\w[\w-]*)", "".join(groups), re.M):
         yield from describe_commands(program, *words, name)
 
 

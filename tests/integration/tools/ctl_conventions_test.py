@@ -42,17 +42,35 @@ def server_options():
     return set(re.findall(r"^\| `([\w.-]+)`", (paths.ROOT / "docs/reference/options.md").read_text(), re.M))
 
 
+def help_groups(*parent):
+    """Returns {heading: [name]} for the subcommands that the help lists."""
+    groups = re.findall(r"\n\n(?!Options|Positionals)([A-Z][a-z ]*):((?:\n  .*)+)", succeeded(ctl(*parent, "--help")))
+    return {heading: re.findall(r"^  ([\w-]+)", listed, re.M) for heading, listed in groups}
+
+
 @functools.cache
 def subcommands(*parent):
     """Returns the names of all subcommands without subcommands of their own, as tuples of words."""
-    listed = succeeded(ctl(*parent, "--help")).partition("\nSubcommands:\n")[2].partition("\n\n")[0]
-    names = re.findall(r"^  ([\w-]+)", listed, re.M)
+    names = itertools.chain(*help_groups(*parent).values())
     return [leaf for name in names for leaf in subcommands(*parent, name)] or [parent]
 
 
 def result_of(done):
     """Asserts that the output has only JSON objects, and returns the last."""
     return [json.loads(line) for line in done.stdout.splitlines()][-1]
+
+
+def test_help_lists_every_subcommand_under_one_task():
+    declared = re.search(r"'kiwi-ctl'\) names='(.*?)'", succeeded(ctl("completion", "bash")))[1].split()
+    groups = help_groups()
+    assert sorted(itertools.chain(*groups.values())) == sorted(declared)
+    assert "backup" in groups["Back up and restore"]
+
+
+def test_the_manual_page_describes_every_subcommand(tmp_path):
+    subprocess.run([paths.ROOT / "utils/deploy/man_pages.py", paths.kiwi_ctl().parent, tmp_path], check=True)
+    titles = re.findall(r"^\.SS (.*)", (tmp_path / "kiwi-ctl.1").read_text().replace("\\-", "-"), re.M)
+    assert {" ".join(words) for words in subcommands()} <= set(titles)
 
 
 @pytest.mark.slow
