@@ -1,8 +1,8 @@
 """Runs the commands of README.md and docs/guides, and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
-redis-server. The first node writes audit.log. The guide to shards has clusters of its own, and
-first_application_test.py follows the first application.
+redis-server. The first node writes audit.log. The guides to shards and to the cache have clusters of their
+own, and first_application_test.py follows the first application.
 """
 import contextlib
 import itertools
@@ -28,7 +28,7 @@ IMPORT_FILES, = headings(GUIDES / "migrate.md", "Import files")
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
-WITH_OWN_CLUSTER = ("first-application.md", "shards.md")
+WITH_OWN_CLUSTER = ("cache.md", "first-application.md", "shards.md")
 SECONDS = 60
 FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end)"
 
@@ -114,6 +114,16 @@ def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
         reader = Reader(tmp_path, {7001: cluster.ports[0], **raft_ports})
         for step in steps((GUIDES / "shards.md").read_text()):
             reader.follow("shards.md", *step)
+
+
+def test_the_guide_to_the_cache_shows_what_its_commands_print(tmp_path):
+    text = (GUIDES / "cache.md").read_text()
+    options = re.search(r'^make cluster .*ARGS="(.*)"$', text, re.M)[1].split()
+    with LocalCluster(tmp_path, *options, *(f"--{name}={value}" for name, value in STEADY.items())) as cluster:
+        cluster.killed.add(2)
+        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)))
+        for step in steps(text):
+            reader.follow("cache.md", *step)
 
 
 @pytest.mark.smoke
