@@ -38,7 +38,8 @@ def follow_section(machines, title):
         for node in range(first, first + 3):
             for machine, command, shown in steps:
                 if machine == first and (node == first or " recover " not in command):
-                    follow(machines, title, node, command.replace(f"10.0.0.{first}:", f"10.0.0.{node}:"),
+                    own = re.sub(rf"(replace 10\.0\.0\.|ok-to-stop ){first}", rf"\g<1>{node}", command)
+                    follow(machines, title, node, own,
                            [line.replace(f"node {first}", f"node {node}") for line in shown])
 
 
