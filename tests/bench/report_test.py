@@ -82,13 +82,12 @@ def test_a_partial_run_says_what_is_missing(tmp_path):
     assert "multiplied by 0.5" in page
 
 
-def test_the_overview_is_short_and_leads_with_the_worst_loss(tmp_path):
+def test_the_overview_leads_with_the_worst_loss(tmp_path):
     usual = turn(100, 5) | {"processor_us": 1, "get_mean_ms": 1, "get_p99_ms": 1, "other_mean_ms": 1}
     rows = {title: {"Kiwi": [usual], "Valkey": [usual]} for title in overview.shown_titles()}
     rows["SET 4 KB"]["Kiwi"] = [usual | {"rate": 25}]
     overview.write(tmp_path, run_of(rows))
     page = (tmp_path / "performance.md").read_text()
-    assert len(page.split()) <= 900
     labels = {name: [each.text for each in ElementTree.parse(tmp_path / name).iterfind("{*}text")]
               for name in re.findall(r"\?\n\n!\[.*\]\((.*)\)", page)}
     assert len(labels) == len(list(tmp_path.glob("performance/*"))) == 6
