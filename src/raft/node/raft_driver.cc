@@ -126,8 +126,7 @@ PendingActions RaftDriver::ProcessReady() {
   BeginLeading();
   PublishLease();
   holds_.Observe(*core_, *parts_.clock);
-  if (core_->QuiescentTicks() == 0 || parts_.reads->any_waiting() ||
-      !parts_.proposer->queue().empty() || !participates())
+  if (core_->QuiescentTicks() == 0 || !parts_.proposer->queue().empty() || !participates())
     parts_.on_activity();
 
   PendingActions actions{.wake_log = !log_work_.next().empty(),

@@ -10,7 +10,6 @@ namespace {
 // Maximum number of incoming messages per link that an injected fault may delay. Beyond it, Raft
 // messages are dropped, and a service message breaks its link.
 constexpr size_t kHeldMax = 65536;
-constexpr int64_t kDataTickMs = 100;
 
 }  // namespace
 
@@ -171,7 +170,7 @@ void LinkSet::Deliver(LinkRecord& record, Incoming&& incoming) {
 
 DataLinks::DataLinks(const LinkContext* context, net::Loop* loop) : LinkSet(context, loop) {
   loop->SetBeforePoll([this] { return BeforePoll(); });
-  loop->AddTimer(kDataTickMs, [this] {
+  loop->AddTimer(context->options.ping_interval_ms / 2, [this] {
     Tick();
     for (auto& [key, record] : links_) {
       if (record->link->established()) record->peer->data_alive_ms = MonotonicMs();

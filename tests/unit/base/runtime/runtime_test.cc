@@ -132,6 +132,18 @@ TEST_F(SimulatedRuntime, ServiceTicksByItsPeriodAndWhenWoken) {
   EXPECT_EQ(trace_, "ttpt");
 }
 
+TEST_F(SimulatedRuntime, ActivityWakesOnlyAnIdleService) {
+  Service service("test", &runtime_, Phase::kBeforeDrain);
+  ASSERT_TRUE(service.Start(600ms, [&] { trace_ += service.Idle() ? "i" : "b"; }).ok());
+  RunFor(100ms);
+  service.NoteActivity();
+  RunFor(2400ms);
+  EXPECT_EQ(trace_, "bbbii");
+  service.NoteActivity();
+  RunFor(10ms);
+  EXPECT_EQ(trace_, "bbbiib");
+}
+
 TEST(Runtime, PhaseSignalsAllItsServicesBeforeItJoinsAny) {
   Runtime runtime(&SystemClock());
   Service first("first", &runtime, Phase::kBeforeDrain);

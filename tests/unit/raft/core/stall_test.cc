@@ -1,6 +1,7 @@
 // Tests a node that was paused, and gets many ticks at once.
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <memory>
 #include <utility>
 
@@ -53,6 +54,28 @@ class StallTest : public ::testing::Test {
     std::unique_ptr<Core> node;
   };
 };
+
+TEST_F(StallTest, FollowerThatSleepsWhileQuiescentCampaignsOnTime) {
+  for (const bool link_breaks : {false, true}) {
+    Member awake;
+    Member sleepy;
+    for (Member* const member : {&awake, &sleepy}) {
+      EXPECT_EQ(member->node->QuiescentTicks(), 0) << "it knows no leader";
+      member->Hear(MessageType::kHeartbeat, 1);
+      if (link_breaks) member->node->ReportUnreachable(2);
+    }
+    int ticks = 0;
+    int wakeups = 0;
+    for (; sleepy.node->role() == Role::kFollower; ++wakeups) {
+      const int count = std::max(1, sleepy.node->QuiescentTicks());
+      sleepy.node->Tick(count);
+      sleepy.Settle();
+      ticks += count;
+    }
+    EXPECT_EQ(ticks, awake.TicksUntilItCampaigns());
+    EXPECT_LT(wakeups, ticks);
+  }
+}
 
 TEST_F(StallTest, FollowerCountsAtMostOneHeartbeatIntervalAfterStall) {
   Member awake;
