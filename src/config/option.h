@@ -50,7 +50,7 @@ enum OptionFlag : uint16_t {
   kShown = 16,      // CONFIG GET shows this secret, because Redis does.
   kPath = 32,       // In a redis.conf, a relative path is resolved against `dir`.
   kReread = 64,     // Each restart reads the named file again, so it must not be a pipe.
-  kNoEffect = 128,  // A Redis option that is validated and stored, but otherwise ignored.
+  kNoEffect = 128,  // A Redis option or an obsolete one: validated and stored, but ignored.
   // Kiwi allows fewer values than Redis. The error message for any other value quotes the option's
   // help text.
   kRestricted = 256,

@@ -333,7 +333,7 @@ struct Event {
 //     acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kUnmarked, kQuorum, kLease };
 
-// What a batch knows about the freshness of this node's data. It lasts for the rest of the batch.
+// A batch's proof that this node's data are fresh enough. It lasts for the rest of the batch.
 class Freshness {
  public:
   ReadGrant grant() const { return grant_; }

@@ -114,7 +114,7 @@ class WatchedBatch {
 // Thread-safe. Times are monotonic.
 class Breaker {
  public:
-  // What the breaker needs of the log. None of the functions may block.
+  // The breaker's access to the log. None of the functions may block.
   struct Log {
     // Waits during a failover do not count, because an election delays them without any overload.
     std::function<bool(int64_t now_ns)> has_leader = [](int64_t) { return true; };

@@ -101,7 +101,7 @@ void ClusterWatch::Promote(std::function<void(Status)> done) {
 }
 
 void ClusterWatch::PursuePromotions() {
-  // The leader holds back writes during each attempt, so leave it time between them.
+  // The leader pauses writes during each attempt, so leave it time between them.
   constexpr int64_t kRetryNs = 1'000'000'000;
   raft::Node& node = own_.node();
   const int64_t now_ns = own_.clock->MonotonicNs();

@@ -29,7 +29,7 @@ class LogWindow {
   // A minority that lags by more is ignored, so that a sick node holds nobody back.
   static constexpr int64_t kSickNs = 1'000'000'000;
 
-  // What the next entry may take.
+  // Limits the proposals of the next entry.
   struct Room {
     scheduler::PrioritySet limited = 0;  // These priorities share `cost_ns`.
     int64_t cost_ns = 0;                 // While it is positive, another proposal fits.

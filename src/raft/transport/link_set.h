@@ -75,7 +75,7 @@ class Peer {
   std::array<std::shared_ptr<SendQueue>, kQueueUses.size()> queues_ KIWI_GUARDED_BY(mu_);
 };
 
-// What the sets of a transport share. The objects must outlive the sets.
+// The state that the sets of a transport share. The objects must outlive the sets.
 struct LinkContext {
   const TransportOptions& options;
   TransportHandler* handler;
