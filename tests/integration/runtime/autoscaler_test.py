@@ -173,6 +173,8 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
     assert control.command("CLIENT", "PRIORITY", "HIGH") == "OK"
     for swing in range(swings):
         count = (4, 1, 3, 2)[swing % 4]
+        # Without inline execution, the clients overfill the workers' queue, and move while they are paused.
+        ok(control.command("CONFIG", "SET", "runtime.inline-execution", "no" if swing % 3 == 1 else "yes"))
         set_loops(control, count)
         victims_are_killed(node, control, 5)
         listed = control.command("CLIENT", "LIST").decode().splitlines()
@@ -187,6 +189,7 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
         crowd.finish()
     figures = runtime(control)
     assert int(figures["network_moves"]) > clients, figures
+    assert int(figures["refused_normal"]) > 0, figures
     assert int(figures["backpressure_waiting_clients"]) == 0, figures
     assert float(figures["network_thread_seconds"]) > 0
     set_loops(control, 1)

@@ -331,6 +331,27 @@ def test_a_failover_opens_no_breaker(start_cluster, event):
         leader.resume()
 
 
+@pytest.mark.slow
+def test_checkpoints_and_a_rolling_restart_open_no_breaker(start_cluster):
+    cluster = start_cluster()
+    ok(cluster.wait_serving().command("DEBUG", "POPULATE", 200_000, "k", 100))
+    done = threading.Event()
+    writers = threading.Thread(target=abandon_writes, args=(cluster.servers, done.is_set), daemon=True)
+    writers.start()
+    try:
+        for node in cluster.servers:
+            ok(node.command("RAFT.CHECKPOINT"))
+            assert runtime(node.client())["breaker_low_opened"] == "0"
+            node.stop()
+            node.start()
+            cluster.wait_serving()
+    finally:
+        done.set()
+        join_all([writers])
+    for node in cluster.servers:
+        assert runtime(node.client())["breaker_low_opened"] == runtime(node.client())["breaker_normal_opened"] == "0"
+
+
 def test_a_killed_job_and_timeouts_of_blpop_open_no_breaker(start_node):
     node = start_node({"runtime.storage-threads-max": 1})
     job, blocked = [node.client() for _ in range(30)], [node.client() for _ in range(30)]
