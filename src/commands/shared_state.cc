@@ -661,7 +661,14 @@ void CopySharedUsers(Metadata& metadata, Args args) {
 
 Family SharedStateCommands() { return {Group::kCluster, kSharedStateCommands}; }
 
+bool MayChangeUsers(std::string_view name) {
+  constexpr std::string_view kPrefix = "_user";  // The commands of acl::ApplyUsersCommand.
+  return name.starts_with('_') && (EqualsIgnoreCase(name.substr(0, kPrefix.size()), kPrefix) ||
+                                   name == kKeepUsersCommand || name == kSharedCopyCommand);
+}
+
 void ApplyUserChange(Args args, keyspace::Metadata& metadata) {
+  if (!MayChangeUsers(args[0])) return;
   std::string unused;
   resp::ReplyWriter reply(&unused, 2);
   acl::ApplyUsersCommand(metadata, args, reply);

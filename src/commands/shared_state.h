@@ -134,6 +134,10 @@ std::vector<std::string> MakeKeepDefinitionsCommand(std::string encoded);
 // the version. Ignores other commands.
 void CopySharedUsers(keyspace::Metadata& metadata, Args args);
 
+// Returns false if ApplyUserChange ignores every command with this name.
+bool MayChangeUsers(std::string_view name);
+// Returns true if the internal command with this name changes the state of a shard.
+inline bool ChangesShard(std::string_view name) { return name.starts_with("_shard-"); }
 // Applies a logged command to `metadata` if it changes ACL users, and ignores it otherwise.
 void ApplyUserChange(Args args, keyspace::Metadata& metadata);
 void ApplyUserChange(const std::vector<std::string>& command, keyspace::Metadata& metadata);

@@ -31,6 +31,20 @@
 namespace kiwi::datadir {
 namespace {
 
+// Also returns true for an entry that does not decode, so that its reader reports the error.
+bool MayChangeUsersOrShard(const raft::Entry& entry) {
+  std::string_view in = entry.bytes();
+  if (entry.type != raft::EntryType::kNormal || in.empty()) return false;
+  if (raft::Envelope envelope; !raft::ReadEnvelope(&in, &envelope).ok()) return true;
+  raft::RecordReader reader;
+  while (reader.Next(&in)) {
+    if (reader.kind() != raft::RecordKind::kCommand) continue;
+    const std::string_view name = reader.command().args.front();
+    if (commands::MayChangeUsers(name) || commands::ChangesShard(name)) return true;
+  }
+  return !reader.status().ok();
+}
+
 // Returns true if this node keeps its existing log when it carries out its identity::JoinToken.
 // With the log engine `memory`, the log does not survive the restart, so such a node passes its
 // data on in the staged file instead.
@@ -364,6 +378,7 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
              "a quarantine is finished before a log is opened");
   raft::OpenLogOptions log_options = LogOptionsOf(options);
   log_options.must_exist = label_.phase == DataLabel::Phase::kComplete;
+  log_options.visit = [this](const raft::Entry& entry) { NoteUserChange(entry); };
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
@@ -381,6 +396,16 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   KIWI_RETURN_IF_ERROR(CheckDiskId(place, label_, initial_.disk_id));
   if (unopened_) return {};
   return CheckLogEnd(summary_, place.log_path, log_->LastIndex());
+}
+
+void DataDir::NoteUserChange(const raft::Entry& entry) {
+  while (!user_changes_.empty() && user_changes_.back() >= entry.index) user_changes_.pop_back();
+  if (MayChangeUsersOrShard(entry)) user_changes_.push_back(entry.index);
+}
+
+raft::LogIndex DataDir::FindUserChange(raft::LogIndex from) const {
+  const auto found = std::ranges::lower_bound(user_changes_, from);
+  return found == user_changes_.end() ? raft::kNoLimit : *found;
 }
 
 // Opens a state directory. If this node is the donor of a pending join token, its staged file is
@@ -537,6 +562,7 @@ Status DataDir::BeginGeneration() {
       {.term = initial_.hard_state.term + 1,
        .index = log_->LastIndex() + 1,
        .data = EncodeFirstEntry(token.commands, token.membership.FeatureLevel())}};
+  NoteUserChange(first.front());
   raft::Membership membership = token.membership;
   // Give the membership the index of the generation's first entry. Snapshots older than the
   // membership's index are never sent, so every node that can become leader will have that entry.

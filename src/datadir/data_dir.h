@@ -92,6 +92,9 @@ class DataDir {
   raft::DurableLog& log() { return *log_; }
   // Returns the last log index covered by the checkpoint that Open loaded.
   raft::LogIndex loaded_index() const { return loaded_index_; }
+  // Returns the first index from `from` on whose entry may change ACL users or the state of a
+  // shard, or raft::kNoLimit. Describes the log as Open left it.
+  raft::LogIndex FindUserChange(raft::LogIndex from) const;
   // Returns false in the cache mode (DataDirOptions::cache_mode).
   bool persistent() const { return persistent_; }
   // Returns false if the log is only in memory: either persistent() is false, or Open has
@@ -204,6 +207,7 @@ class DataDir {
   Status ClaimDirectory(const DataDirOptions& options);
   Result<keyspace::CheckpointMeta> OpenLogAndState(const DataDirOptions& options);
   Status OpenLog(const DataDirOptions& options);
+  void NoteUserChange(const raft::Entry& entry);
   Status OpenState(const DataDirOptions& options, const std::string& name);
   Result<keyspace::CheckpointMeta> LoadState(const DataDirOptions& options,
                                              const std::string& name);
@@ -265,8 +269,9 @@ class DataDir {
   // Set if label_.repairing is set, or if the damage cannot be repaired.
   std::atomic<bool> repairing_{false};
   std::unique_ptr<raft::DurableLog> log_;
-  raft::InitialState initial_;  // The log's state when it was opened.
-  uint64_t disk_id_ = 0;        // A copy of label_.disk_id.
+  raft::InitialState initial_;                // The log's state when it was opened.
+  std::vector<raft::LogIndex> user_changes_;  // Ascending; see FindUserChange.
+  uint64_t disk_id_ = 0;                      // A copy of label_.disk_id.
   raft::LogIndex loaded_index_ = 0;
   LoadedState loaded_;  // Declared last, so that a failed Open closes the state before the log.
 };

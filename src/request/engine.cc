@@ -69,6 +69,38 @@ Status CheckReplayIsNotOutdated(const raft::LogReader& log, raft::LogIndex next)
   return {};
 }
 
+Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata, bool* sharded) {
+  std::string_view in = entry.bytes();
+  if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
+  raft::Envelope envelope;
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
+  raft::RecordReader reader;
+  while (reader.Next(&in)) {
+    // The guard of an ACL change checks only the client's user, never the slot state version, so
+    // any slots_version will do.
+    if (reader.kind() == raft::RecordKind::kGuard &&
+        !GuardHolds(reader.guard(), metadata, /*slots_version=*/0)) {
+      in.remove_prefix(reader.guard().length);
+    } else if (reader.kind() == raft::RecordKind::kCommand) {
+      commands::ApplyUserChange(reader.command().args, metadata);
+      if (sharded != nullptr && commands::ChangesShard(reader.command().args.front()))
+        *sharded = true;
+    }
+  }
+  return reader.status();
+}
+
+// Replays the ACL user changes of some entries from `next` on. Returns the index after them.
+Result<raft::LogIndex> ApplyUsersOfPiece(const raft::LogReader& log, raft::LogIndex next,
+                                         keyspace::Metadata& metadata, bool* sharded) {
+  constexpr uint64_t kPieceBytes = 1 << 20;
+  KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
+                        log.Entries(next, log.LastIndex() + 1, kPieceBytes));
+  for (const raft::Entry& entry : entries)
+    KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, metadata, sharded));
+  return next + entries.size();
+}
+
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
   const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(0),
                                   keyspace::LockMode::kShared);
@@ -249,7 +281,9 @@ Result<std::string> Engine::ReadUsers() {
   keyspace::Metadata users;
   const raft::LogIndex applied = node_->applied_index();
   KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
-  KIWI_RETURN_IF_ERROR(ApplyUserChanges(disk_->log(), applied + 1, users));
+  for (raft::LogIndex next = applied + 1; next <= disk_->log().LastIndex();) {
+    KIWI_ASSIGN_OR_RETURN(next, ApplyUsersOfPiece(disk_->log(), next, users, /*sharded=*/nullptr));
+  }
   return commands::EncodeUsers(users);
 }
 
@@ -314,43 +348,11 @@ bool Engine::CheckLossMark() {
 
 void Engine::PersistLossMark() { disk_->PersistLossMark(node_->driver().log_maybe_truncated()); }
 
-// --- Users in the log ---
-
-namespace {
-
-constexpr uint64_t kLogPieceBytes = 1 << 20;
-
-Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata, bool* sharded) {
-  std::string_view in = entry.bytes();
-  if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
-  raft::Envelope envelope;
-  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
-  raft::RecordReader reader;
-  while (reader.Next(&in)) {
-    // The guard of an ACL change checks only the client's user, never the slot state version, so
-    // any slots_version will do.
-    if (reader.kind() == raft::RecordKind::kGuard &&
-        !GuardHolds(reader.guard(), metadata, /*slots_version=*/0)) {
-      in.remove_prefix(reader.guard().length);
-    } else if (reader.kind() == raft::RecordKind::kCommand) {
-      commands::ApplyUserChange(reader.command().args, metadata);
-      if (sharded != nullptr && reader.command().args.front().starts_with("_shard-"))
-        *sharded = true;
-    }
-  }
-  return reader.status();
-}
-
-}  // namespace
-
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
-                        keyspace::Metadata& metadata, bool* sharded) {
-  for (const raft::LogIndex end = log.LastIndex() + 1; next < end;) {
-    KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
-                          log.Entries(next, end, kLogPieceBytes));
-    for (const raft::Entry& entry : entries)
-      KIWI_RETURN_IF_ERROR(ApplyUsersOfEntry(entry, metadata, sharded));
-    next += entries.size();
+Status ApplyUserChanges(datadir::DataDir& disk, keyspace::Metadata& metadata, bool* sharded) {
+  raft::LogIndex next = disk.FindUserChange(disk.loaded_index() + 1);
+  while (next <= disk.log().LastIndex()) {
+    KIWI_ASSIGN_OR_RETURN(next, ApplyUsersOfPiece(disk.log(), next, metadata, sharded));
+    next = disk.FindUserChange(next);
   }
   return {};
 }

@@ -126,11 +126,10 @@ class Engine {
   std::array<std::atomic<uint64_t>, keyspace::kStripeCount> key_counts_{};  // See CountKeys.
 };
 
-// Replays the ACL user changes in the log, starting at index `next`, onto `metadata`. This yields
-// the newest ACL users even if the node has not applied those entries, or cannot apply them. Reads
-// from disk, and returns any error from reading the log.
-// Sets `*sharded`, unless that is null, if an entry changes the state of a shard.
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
-                        keyspace::Metadata& metadata, bool* sharded = nullptr);
+// Replays the ACL user changes in the log after the loaded checkpoint onto `metadata`. This yields
+// the newest ACL users even if the node cannot apply those entries. Call this before the node
+// starts. Reads from disk, and returns any error from reading the log. Sets `*sharded` if an entry
+// changes the state of a shard.
+Status ApplyUserChanges(datadir::DataDir& disk, keyspace::Metadata& metadata, bool* sharded);
 
 }  // namespace kiwi::request

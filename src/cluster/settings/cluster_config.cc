@@ -235,12 +235,10 @@ Status ClusterConfig::PresumeNewestUsers() {
     return {};
   }
   keyspace::Metadata newest;
-  const raft::LogReader& log = engine_.disk().log();
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Metadata::Encode(engine_.keyspace().metadata().Freeze())));
   bool sharded = newest.Find(commands::kShardItem) != nullptr;
-  const Status read =
-      request::ApplyUserChanges(log, engine_.disk().loaded_index() + 1, newest, &sharded);
+  const Status read = request::ApplyUserChanges(engine_.disk(), newest, &sharded);
   if (!read.ok())
     KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   commands::ApplyUserChange(FirstUsersCommand(), newest);

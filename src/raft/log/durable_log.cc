@@ -13,19 +13,23 @@ constexpr uint64_t kVerifyBytes = uint64_t{1} << 20;
 
 }  // namespace
 
-Status DurableLog::Load() {
+Status DurableLog::Load(const EntryVisitor& visit) {
   LogState state(cache_bytes_);
-  KIWI_RETURN_IF_ERROR(RecoverUnsealed(&state));
+  KIWI_RETURN_IF_ERROR(RecoverUnsealed(&state, visit));
   MutexLock lock(mu_);
   state_ = std::move(state);
   return {};
 }
 
-Status DurableLog::RecoverUnsealed(LogState* state) {
+Status DurableLog::RecoverUnsealed(LogState* state, const EntryVisitor& visit) {
   EntryUnsealer unsealer(keys_.get());
-  state->SetUnsealer(&unsealer);
+  state->SetDecoder([&](Entry* entry) -> Status {
+    KIWI_RETURN_IF_ERROR(unsealer.Unseal(state->disk_id(), entry));
+    if (visit) visit(*entry);
+    return {};
+  });
   const Status status = Recover(state);
-  state->SetUnsealer(nullptr);
+  state->SetDecoder(nullptr);
   return status;
 }
 
@@ -210,7 +214,8 @@ Status DurableLog::Resume() {
   WriterLock rewriting(rewrite_mu_);
   KIWI_RETURN_IF_ERROR(ResumeDisk());
   LogState recovered(cache_bytes_);
-  KIWI_RETURN_IF_ERROR(RecoverUnsealed(&recovered).WithContext("after resuming"));
+  KIWI_RETURN_IF_ERROR(
+      RecoverUnsealed(&recovered, /*visit=*/nullptr).WithContext("after resuming"));
   MutexLock lock(mu_);
   const LogIndex expected = std::min(state_.last_index(), uncertain_from_ - 1);
   if (recovered.last_index() < expected) {

@@ -10,6 +10,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string_view>
@@ -25,6 +26,11 @@
 #include "storage/kv/backend.h"
 
 namespace kiwi::raft {
+
+// Sees each decrypted entry that is read while a log is opened, so that the caller need not read
+// the log again. An entry replaces all earlier ones with the same or a higher index. Some entries
+// may turn out to be compacted or truncated.
+using EntryVisitor = std::function<void(const Entry&)>;
 
 class DurableLog : public Storage {
  public:
@@ -82,8 +88,8 @@ class DurableLog : public Storage {
  protected:
   DurableLog(uint64_t cache_bytes, std::shared_ptr<const storage::Keyring> keys)
       : cache_bytes_(cache_bytes), keys_(std::move(keys)), state_(cache_bytes) {}
-  // Reads the log from the disk for the first time. An engine calls it once.
-  Status Load();
+  // Reads the log from the disk for the first time. An engine calls it once. `visit` may be null.
+  Status Load(const EntryVisitor& visit = nullptr);
   template <typename Function>
   void WithState(Function function) const KIWI_EXCLUDES(mu_) {
     MutexLock lock(mu_);
@@ -114,7 +120,7 @@ class DurableLog : public Storage {
 
   // RecoverUnsealed calls Recover and decrypts the entries that it reads. StoreSealed encrypts the
   // batch's entries and then calls Store.
-  Status RecoverUnsealed(LogState* state);
+  Status RecoverUnsealed(LogState* state, const EntryVisitor& visit);
   Status StoreSealed(const LogBatch& batch, const LogState::Plan& plan, LogIndex first,
                      LogIndex last) KIWI_EXCLUDES(mu_);
   // Returns nullopt unless all of the entries are in memory.

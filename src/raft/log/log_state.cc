@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "raft/log/entry_cipher.h"
 #include "raft/log/log_record.h"
 
 namespace kiwi::raft {
@@ -209,7 +208,7 @@ Status LogState::AppendStored(Entry entry) {
     return CorruptLog(fmt::format("entry {} has term {}, the one before it {}", entry.index,
                                   entry.term, last_term));
   }
-  if (unsealer_ != nullptr) KIWI_RETURN_IF_ERROR(unsealer_->Unseal(disk_id_, &entry));
+  if (decoder_) KIWI_RETURN_IF_ERROR(decoder_(&entry));
   AppendOne(entry);
   return {};
 }

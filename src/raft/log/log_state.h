@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -17,8 +18,6 @@
 #include "raft/core/types.h"
 
 namespace kiwi::raft {
-
-class EntryUnsealer;
 
 class LogState {
  public:
@@ -75,8 +74,9 @@ class LogState {
 
   // The methods below are for recovery only.
   //
-  // While `unsealer` is set, AppendStored decrypts with it.
-  void SetUnsealer(EntryUnsealer* unsealer) { unsealer_ = unsealer; }
+  // While `decoder` is set, AppendStored passes each entry to it, to be decrypted.
+  using Decoder = std::function<Status(Entry*)>;
+  void SetDecoder(Decoder decoder) { decoder_ = std::move(decoder); }
   void Restore(LogIndex base_index, Term base_term);
   void SetBaseTerm(Term base_term) { base_term_ = base_term; }
   // Decodes `value` into the field that `key` names (log_record.h), which must not be kBaseKey.
@@ -101,7 +101,7 @@ class LogState {
   void ShrinkCache();
 
   uint64_t cache_bytes_max_;
-  EntryUnsealer* unsealer_ = nullptr;
+  Decoder decoder_;
   // The entry before the first one in the log: compacted, or covered by a snapshot that replaced
   // the log.
   LogIndex base_index_ = 0;

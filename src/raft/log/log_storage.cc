@@ -23,7 +23,7 @@ LogStorage::LogStorage(storage::Backend* backend, const LogStorageOptions& optio
 Result<std::unique_ptr<LogStorage>> LogStorage::Open(storage::Backend* backend,
                                                      const LogStorageOptions& options) {
   std::unique_ptr<LogStorage> log(new LogStorage(backend, options));
-  KIWI_RETURN_IF_ERROR(log->Load());
+  KIWI_RETURN_IF_ERROR(log->Load(options.visit));
   return log;
 }
 

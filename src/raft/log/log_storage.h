@@ -18,6 +18,7 @@ struct LogStorageOptions {
   // size.
   uint64_t cache_bytes = uint64_t{16} << 20;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+  EntryVisitor visit = nullptr;  // Called only during the opening.
 };
 
 class LogStorage final : public DurableLog {

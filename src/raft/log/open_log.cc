@@ -58,14 +58,16 @@ Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options) {
                                             .cache_bytes = options.cache_bytes,
                                             .fault_fs = options.backend.fault_fs,
                                             .must_exist = options.must_exist,
-                                            .keys = options.keys}));
+                                            .keys = options.keys,
+                                            .visit = options.visit}));
     return std::unique_ptr<DurableLog>(std::move(log));
   }
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Backend> backend,
                         storage::OpenBackend(options.backend));
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<LogStorage> log,
                         LogStorage::Open(std::move(backend), {.cache_bytes = options.cache_bytes,
-                                                              .keys = options.keys}));
+                                                              .keys = options.keys,
+                                                              .visit = options.visit}));
   return std::unique_ptr<DurableLog>(std::move(log));
 }
 

@@ -21,6 +21,7 @@ struct OpenLogOptions {
   bool must_exist = false;
   std::string scratch_dir;  // for storage::OpenScratchFiles (`memory` engine only)
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+  EntryVisitor visit = nullptr;  // Called only during the opening.
 };
 
 // Opens the log, creating its folder if necessary. Returns kConfig if the engine name is unknown,

@@ -54,7 +54,7 @@ Result<std::unique_ptr<SegmentLog>> SegmentLog::OpenAs(const SegmentLogOptions& 
   KIWI_ASSIGN_OR_RETURN(auto folder, storage::OpenBlockFolder(options.path, options.fault_fs));
   std::unique_ptr<SegmentLog> log(new SegmentLog(options, std::move(lock), std::move(folder)));
   (void)log->failure_.Record(failure);
-  KIWI_RETURN_IF_ERROR(log->Load());
+  KIWI_RETURN_IF_ERROR(log->Load(options.visit));
   KIWI_LOG(kInfo, "raft log opened path={} engine={} entries={} sync=\"{}\"", options.path,
            kSegmentsEngine, log->LastIndex() + 1 - log->FirstIndex(), log->folder_->SyncMethod());
   return log;

@@ -44,6 +44,7 @@ struct SegmentLogOptions {
   storage::FaultInjectionFs* fault_fs = nullptr;
   bool must_exist = false;  // If true, a folder without segments counts as damaged.
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+  EntryVisitor visit = nullptr;  // Called only during the opening.
 };
 
 class SegmentLog final : public DurableLog {
