@@ -224,7 +224,10 @@ uint64_t Stream::TrimLeaf(const StreamTrim& trim) {
   for (StreamEntry entry; reader.Next(&entry); ++removed) {
     const bool stays =
         trim.by == StreamTrim::By::kLength ? size_ - removed <= trim.length : entry.id >= trim.id;
-    if (stays) break;
+    if (stays) {
+      leaf.BeginAt(entry);
+      break;
+    }
     leaf.Remove(entry);
   }
   return removed;

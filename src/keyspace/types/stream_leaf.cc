@@ -96,6 +96,8 @@ void StreamLeaf::Remove(const StreamEntry& entry) {
   ++deleted_;
 }
 
+void StreamLeaf::BeginAt(const StreamEntry& entry) { first_at_ = ShortOffset(entry.flags_at_); }
+
 bool StreamLeaf::Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block) {
   first_ = first;
   block_ = block;

@@ -61,6 +61,8 @@ class StreamLeaf {
   // The id must be above first() and above all live entries.
   void Append(StreamId id, std::span<const std::string_view> fields);
   void Remove(const StreamEntry& entry);  // `entry` must belong to this leaf
+  // Lets readers begin at `entry`, which must be the first entry of this leaf that is not deleted.
+  void BeginAt(const StreamEntry& entry);
   // Fills the leaf from an untrusted block. Returns false if the block is malformed or does not
   // match the counts `live` and `deleted`.
   bool Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
@@ -75,8 +77,9 @@ class StreamLeaf {
   StreamId last_;
   uint32_t live_ = 0;
   uint32_t deleted_ = 0;
-  // The offsets of the first and the last entry, or 0 if unknown. They let a search pass an entry
-  // with any number of fields in constant time: such an entry fills its leaf, so it is the last.
+  // The offsets of the first entry that may be live and of the last entry, or 0 if unknown. They
+  // let a search pass an entry with any number of fields in constant time: such an entry fills its
+  // leaf, so it is the last.
   uint32_t first_at_ = 0;
   uint32_t last_at_ = 0;
   size_t elements_bytes_ = 0;  // size that the block's elements would have in a listpack
