@@ -208,8 +208,7 @@ class Requests {
   // Returns true if the input is large enough for the keyspace to adopt it as a value, and not too
   // large (keyspace::Uploads::Loan).
   bool may_lend_input() const {
-    constexpr size_t kLentBytesMax = 256 << 10;  // The first write in place must copy the value.
-    return input_bytes_ >= kSharedValueBytesMin && block_ && block_.capacity() <= kLentBytesMax;
+    return input_bytes_ >= kSharedValueBytesMin && block_ && block_.capacity() <= kMaxBytesAtOnce;
   }
   // Returns the allocation that holds the input. Requires may_lend_input().
   SharedBytes ShareInput() const;

@@ -28,6 +28,13 @@ def test_a_write_does_not_change_an_earlier_reply(client):
         assert client.command("GETDEL", "key") == changed, change[0]
 
 
+def test_a_kept_megabyte_can_be_changed_in_place(client):
+    value = VALUE * 10
+    assert client.command("SET", "key", value) == "OK"
+    assert client.pipeline([("GET", "key"), ("SETRANGE", "key", 0, "new"), ("GET", "key")]) == \
+        [value, len(value), b"new" + value[3:]]
+
+
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 def test_an_unread_reply_keeps_the_old_value(start_node, tls):
     count = 400
