@@ -44,7 +44,7 @@ inline constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // --- arguments: of a command ---
 
-// A command with more arguments always goes to a worker; a net loop does not even prepare it.
+// A call with more arguments goes to a worker, unless its row has a higher fast_args_max.
 inline constexpr size_t kFewArguments = 64;
 // PFCOUNT merges at most this many keys while holding their stripe locks. With more keys, the merge
 // is deferred.

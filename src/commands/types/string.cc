@@ -2,6 +2,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <array>
 #include <limits>
 #include <memory>
 #include <optional>
@@ -12,6 +13,7 @@
 #include "base/function_ref.h"
 #include "base/hash.h"
 #include "base/numbers.h"
+#include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
@@ -20,6 +22,7 @@
 #include "commands/core/spec.h"
 #include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
+#include "keyspace/prefetch.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -338,19 +341,39 @@ void Getex(Context& ctx) {
   }
 }
 
+// Looks up the keys in groups whose cache misses overlap. Calls `visit` with each object, or null,
+// until it returns false.
+void ForEachPrefetched(const Context& ctx, Args keys, FunctionRef<bool(const Object*)> visit) {
+  std::array<keyspace::HashedKey, keyspace::Prefetch::kKeysMax> hashed;
+  keyspace::Prefetch prefetch(ctx.keyspace);
+  keyspace::AccessContext access = ctx.db.access();
+  while (!keys.empty()) {
+    const size_t count = std::min(keys.size(), hashed.size());
+    for (size_t i = 0; i < count; ++i) {
+      hashed[i] = keyspace::HashedKey::Of(keys[i], ctx.keyspace.hash_seed());
+      prefetch.Add(ctx.db.index(), hashed[i].slot, {.key = hashed[i].hash, .element = 0});
+    }
+    prefetch.Run();
+    for (size_t i = 0; i < count; ++i) {
+      access.hashed_key = &hashed[i];
+      if (!visit(keyspace::Db(ctx.keyspace, ctx.db.index(), access).Find(keys[i]))) return;
+    }
+    keys = keys.subspan(count);
+  }
+}
+
 void Mget(Context& ctx) {
   ReplyBound bound(ctx);
   CopyBudget budget(ctx);
   ctx.reply.Array(ctx.args.size() - 1);
-  for (const std::string_view key : ctx.args.subspan(1)) {
-    const Object* object = ctx.db.Find(key);
+  ForEachPrefetched(ctx, ctx.args.subspan(1), [&](const Object* object) {
     if (object == nullptr || object->type() != Type::kString) {
       ctx.reply.Null();
     } else if (!ReplyString(ctx, *object, budget)) {
-      return;
+      return false;
     }
-    if (bound.Exceeded()) return;
-  }
+    return !bound.Exceeded();
+  });
 }
 
 void SetPairs(Context& ctx) {
@@ -966,7 +989,7 @@ constexpr CommandSpec kStringCommands[] = {
     Spec("mget", Mget, -2, kReadOnly | kFast, AllKeys(kKeyRO | kKeyAccess),
          {"key...", "1.0.0", "O(N) where N is the number of keys",
           "Returns the strings under several keys, read atomically."},
-         {.tips = "request_policy:multi_shard"}),
+         {.tips = "request_policy:multi_shard", .fast_args_max = 1 + kShortCount}),
     Spec("mset", Mset, -3, kWrite | kDenyOom | kCheap,
          {.keys = {1, -1, 2}, .key_flags = kKeyOW | kKeyUpdate},
          {"(key value)...", "1.0.1", "O(N) where N is the number of keys",
