@@ -87,12 +87,9 @@ bool Redirect::Needs::Add(const Command& command, Args args) {
 }
 
 bool Redirect::Needs::Add(const QueuedCommands& queue) {
-  std::vector<std::string_view> args;
-  for (const QueuedCommands::Queued& queued : queue.commands()) {
-    args.assign(queued.args.begin(), queued.args.end());
-    if (!Add(*queued.command, args)) return false;
-  }
-  return true;
+  return std::ranges::all_of(queue.commands(), [this](const QueuedCommands::Queued& queued) {
+    return Add(*queued.command, queued.args);
+  });
 }
 
 Placement Redirect::Check(const SessionState& session, const Command& command, Args args) const {
@@ -290,7 +287,7 @@ bool Authorizer::Permits(const SessionState& session, const Command& command, Ar
   if (!command.Is(Special::kExec) || !session.multi.can_exec()) return true;
   db = session.db();
   for (const QueuedCommands::Queued& queued : session.multi.queue.commands()) {
-    const std::vector<std::string_view> words = queued.Args();
+    const Args words = queued.args;
     if (permissions.Check(*queued.command, words, db) ||
         !permissions.CheckOptions(*queued.command, words, db).empty())
       return false;
@@ -331,7 +328,7 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
   for (size_t i = 0; i < queue.size(); ++i) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
     if (!queued.refusal.empty()) continue;  // Already refused by an earlier attempt of this EXEC.
-    const std::vector<std::string_view> args = queued.Args();
+    const Args args = queued.args;
     if (const acl::Denied denied = permissions.Check(*queued.command, args, db)) {
       recorder_->LogDenied(session, *commands::CommandTable::Get().FindByName("exec"),
                            {*queued.command, args, db}, denied,
@@ -510,7 +507,7 @@ std::optional<Step> Admission::Throttle(Batch& batch, const Request& request,
            });
   };
   const auto queued_is_delayed = [&](const QueuedCommands::Queued& queued) {
-    return delayed(*queued.command, queued.Args(), queued.db);
+    return delayed(*queued.command, queued.args, queued.db);
   };
   const bool waits =
       request.is_exec()

@@ -112,6 +112,19 @@ bool IsInternalRecord(const raft::RecordReader& reader) {
   return command != nullptr && command->Is(commands::kInternal) && !command->Is(commands::kScript);
 }
 
+// Does for the writes of a record what Transaction::IsShort does for a client's transaction.
+bool AreShort(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
+              std::span<const TransactionStep> steps) {
+  const auto is_fast = [](const TransactionStep& step) {
+    return step.write == nullptr || IsFast(*step.write, step.args);
+  };
+  const auto is_short = [&](const TransactionStep& step) {
+    return step.write != nullptr &&
+           IsShortStep(keyspace, *step.write, step.args, static_cast<int>(step.db), access);
+  };
+  return std::ranges::all_of(steps, is_fast) || std::ranges::all_of(steps, is_short);
+}
+
 bool DigestMatches(const raft::Guard& guard, uint64_t user_digest, uint64_t slots_version) {
   return guard.digest == GuardDigest(user_digest, slots_version) ||
          guard.digest == GuardDigest(user_digest, 0);
@@ -402,9 +415,11 @@ Status Applier::ReplayRecord(std::string_view bytes) {
                     command->Is(commands::kBlocking) &&
                     commands::HasDatabase(*keyspace_, record.db);
   const ReplayStopwatch stopwatch(observer_, *command, record.args);
+  const auto key = HashFirstKey(*command, record.args, keyspace_->hash_seed());
   if (!RunUnanswered({.command = *command,
                       .args = record.args,
                       .db = record.db,
+                      .key = key ? &*key : nullptr,
                       .waiter = pops ? &record.waiter : nullptr}))
     return WouldWait();
   stopwatch.Stop();
@@ -496,6 +511,7 @@ Status Applier::ReplayTransaction(const raft::TransactionRecord& record, std::st
                      .db = static_cast<int64_t>(logged.db)});
     if (write != nullptr) stripes.Merge(CommandTable::Stripes(*write, logged.args));
   }
+  if (may_block_ == MayBlock::kNo && !AreShort(*keyspace_, access(), steps)) return WouldWait();
   for (const raft::WatchedKey& watch : record.watches.keys) stripes.AddKey(watch.key);
   const auto visit = [&](size_t i, const auto& run_write) {
     if (steps[i].write == nullptr) return true;

@@ -41,9 +41,9 @@ void Requests::Add(const commands::Command* command, size_t first_arg, scheduler
   items_.push_back({.command = command,
                     .first_arg = static_cast<uint32_t>(first_arg),
                     .arg_count = static_cast<uint32_t>(count)});
-  if (command == nullptr || command->spec->keys.first != 1 || count < 2) return;
-  if (const std::string_view key = args_[first_arg + 1]; key.size() <= kSmallValueBytes)
-    items_.back().key = keyspace::HashedKey::Of(key, hash_seed);
+  if (command == nullptr) return;
+  if (const auto key = HashFirstKey(*command, ArgsOf(items_.back()), hash_seed))
+    items_.back().key = *key;
 }
 
 bool Requests::only_reads() const {

@@ -185,6 +185,10 @@ bool BatchApplier::ApplyRead(Batch& batch, const Request& request, ReplyWriter& 
 
 bool BatchApplier::ApplyExec(Batch& batch, const Request& request, ReplyWriter& reply) {
   const Transaction& transaction = *request.transaction;
+  // The values may have grown since the transaction was proposed.
+  if (parts_.applier.may_block() == MayBlock::kNo &&
+      !transaction.IsShort(parts_.keyspace, parts_.applier.access()))
+    return false;
   const auto run = [&](uint64_t seed, std::string_view refusal) {
     parts_.transactions.Run(batch, request, parts_.applier.access(), seed, reply, refusal);
   };

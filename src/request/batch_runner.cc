@@ -698,7 +698,7 @@ bool BatchRunner::MayReplicate(const Command& command, commands::Args args,
   if (!commands::CommandTable::ArityOk(command, args.size())) return false;
   if (command.Is(commands::Special::kExec)) {
     return std::ranges::any_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
-      return MayReplicate(*queued.command, queued.Args(), queue);
+      return MayReplicate(*queued.command, queued.args, queue);
     });
   }
   if (command.Is(commands::kScript)) return path_.scripts.MayWrite(command, args);

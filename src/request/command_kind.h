@@ -4,6 +4,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <vector>
 
 #include "base/thresholds.h"
@@ -71,6 +72,14 @@ inline bool IsOnlyKey(const commands::Command& command, const keyspace::HashedKe
          !command.Is(commands::kAllStripes);
 }
 
+// Hashes the key in args[1]. Returns nullopt if that is no key, or would take long to hash.
+inline std::optional<keyspace::HashedKey> HashFirstKey(const commands::Command& command,
+                                                       commands::Args args, uint64_t hash_seed) {
+  if (command.spec->keys.first != 1 || args.size() < 2 || args[1].size() > kSmallValueBytes)
+    return std::nullopt;
+  return keyspace::HashedKey::Of(args[1], hash_seed);
+}
+
 // Appends the hash slots of the call's keys. Returns false, and appends nothing, if the call may
 // touch other keys too, is malformed, or has very many arguments.
 bool AppendKeySlots(const commands::Command& command, commands::Args args,
@@ -102,6 +111,17 @@ inline bool IsOnKeyspace(const commands::Command& command) {
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
                       commands::Args args, int db, const keyspace::AccessContext& access,
                       size_t bytes_max = kSmallValueBytes);
+
+// Returns true if the write may create a large value. Ignores scripts, which may take long in the
+// applier anyway. The calling thread must not hold any stripe lock.
+bool MayEnlarge(keyspace::Keyspace& keyspace, const commands::Command& command, commands::Args args,
+                int db, const keyspace::AccessContext& access);
+
+// Returns true if the call does little work on the current values, and leaves no large value for
+// the calls after it. A net loop may run a transaction of such calls, even if some are not fast.
+// The calling thread must not hold any stripe lock.
+bool IsShortStep(keyspace::Keyspace& keyspace, const commands::Command& command,
+                 commands::Args args, int db, const keyspace::AccessContext& access);
 
 // Returns true if the command's large non-key arguments may be uploaded in pieces.
 bool TakesUploads(const commands::Command& command);

@@ -106,7 +106,7 @@ void CallAuditor::OnFailed(const Batch& batch, const Request& request, std::stri
   if (request.state == RequestState::kExec) {
     for (const QueuedCommands::Queued& queued : request.transaction->queue.commands()) {
       if (queued.refusal.empty())
-        add({*queued.command, queued.Args(), queued.db}, queued.is_write(), /*in_multi=*/true);
+        add({*queued.command, queued.args, queued.db}, queued.is_write(), /*in_multi=*/true);
     }
   }
   add(Call::Of(batch, request), request.state != RequestState::kRead, /*in_multi=*/false);
@@ -162,7 +162,7 @@ uint64_t QueuedBytes(const QueuedCommands& queue, int* slot) {
   constexpr std::string_view kMulti[] = {"MULTI"};
   int64_t bytes = RequestBytes(kMulti);
   for (const QueuedCommands::Queued& queued : queue.commands()) {
-    const std::vector<std::string_view> args = queued.Args();
+    const commands::Args args = queued.args;
     int own = commands::kNoSlot;
     if (!MergeSlots(*queued.command, args, &own) || own == commands::kNoSlot) continue;
     *slot = own;

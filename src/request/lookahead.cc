@@ -43,7 +43,7 @@ void CallFetch::AddCall(const commands::Command* command, commands::Args args, i
 
 void CallFetch::AddQueue(const QueuedCommands& queue, int db) {
   for (const QueuedCommands::Queued& queued : queue.commands()) {
-    AddCall(queued.command, queued.Args(), db);
+    AddCall(queued.command, queued.args, db);
     db = queued.Selects(keyspace_.databases()).value_or(db);
   }
 }

@@ -9,7 +9,6 @@
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
-#include "commands/scripting/function.h"
 #include "raft/node/read_queue.h"
 #include "request/command_kind.h"
 #include "request/dispatcher.h"
@@ -188,29 +187,15 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   return Step::kDone;
 }
 
-// Returns true if the write may create a large value. Ignores scripts, which may take long in the
-// applier anyway.
-bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
-  if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
-  if (command.Is(commands::kAllStripes | commands::kLogged) ||
-      command.Is(commands::Special::kOnce) || commands::ChangesFunctions(command)) {
-    return true;
-  }
-  if (command.spec->events.rule == commands::EventRule::kMoves)
-    return !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
-  if (command.spec->growth == nullptr) return false;
-  const uint64_t growth = commands::GrowthOf(command, args, nullptr);
-  return growth > kShortGrowth && !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
-}
-
 bool ReadPath::WritesStaySmall(Batch& batch) const {
-  const auto may_enlarge = [this](const QueuedCommands::Queued& queued) {
-    return MayEnlarge(*queued.command, queued.Args(), queued.db);
+  const AccessContext access = Now(nullptr);
+  const auto may_enlarge = [&](const QueuedCommands::Queued& queued) {
+    return MayEnlarge(*keyspace_, *queued.command, queued.args, queued.db, access);
   };
   for (size_t& i = batch.pass.reads.small_end_; i < batch.pass.next; ++i) {
     const Request& request = batch.requests[i];
     if (request.state == RequestState::kWrite &&
-        MayEnlarge(*request.command, batch.ArgsOf(request), request.db))
+        MayEnlarge(*keyspace_, *request.command, batch.ArgsOf(request), request.db, access))
       return false;
     if (request.state == RequestState::kExec &&
         std::ranges::any_of(request.transaction->queue.commands(), may_enlarge))
@@ -242,6 +227,13 @@ bool ReadPath::IsShort(Batch& batch, const Request& request) const {
   return IsFast(*request.command, args) ||
          (++batch.pass.reads.small_calls_ <= kSmallCallsMax &&
           NamesSmallValues(*keyspace_, *request.command, args, request.db, Now(nullptr)));
+}
+
+bool ReadPath::IsShort(Batch& batch, const Transaction& transaction) const {
+  if (!transaction.slow()) return true;
+  batch.pass.reads.small_calls_ += transaction.queue.slow_commands();
+  return batch.pass.reads.small_calls_ <= kSmallCallsMax &&
+         transaction.IsShort(*keyspace_, Now(nullptr));
 }
 
 size_t ReadPath::Prefetch(const Batch& batch, size_t first) {

@@ -46,6 +46,9 @@ class ReadPath {
   // Returns false if a pending write of the pass may create a large value, or change scripts or
   // functions.
   bool WritesStaySmall(Batch& batch) const;
+  // Returns true if a net loop may run the transaction. Its commands that are not fast count toward
+  // the pass's kSmallCallsMax.
+  bool IsShort(Batch& batch, const Transaction& transaction) const;
   // Answers a no-op write, such as SADD of an existing member, without logging it. Returns nullopt
   // if the write must be logged.
   std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
@@ -103,7 +106,6 @@ class ReadPath {
  private:
   Step AnswerRead(Batch& batch, Request& request);
   Step AnswerDetached(Batch& batch, Request& request);
-  bool MayEnlarge(const commands::Command& command, commands::Args args, int db) const;
   bool MayAttach(Batch& batch, const Call& call) const;
   bool IsShort(Batch& batch, const Request& request) const;
 

@@ -338,7 +338,7 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec, boo
     if (!queued.is_write()) continue;
     ++writes;
     if (!queued.command->Is(commands::kScript)) continue;
-    const std::vector<std::string_view> args = queued.Args();
+    const Args args = queued.args;
     ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
     if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
     const auto brought = target.replicated ? new_scripts.end() : new_scripts.find(args[1]);

@@ -1,6 +1,7 @@
 #include "request/transaction.h"
 
 #include <algorithm>
+#include <memory>
 #include <utility>
 
 #include "base/hash.h"
@@ -31,16 +32,26 @@ size_t QueuedCommands::BytesOf(Args args) {
 
 void QueuedCommands::Add(const Command* command, Args args, std::string_view refusal,
                          std::vector<std::string> settings_write) {
+  size_t text_bytes = 0;
+  for (const std::string_view arg : args) text_bytes += arg.size();
   Queued queued{.command = command,
+                .text = std::make_unique_for_overwrite<char[]>(text_bytes),
                 .args = {args.begin(), args.end()},
                 .refusal = std::string(refusal),
                 .settings_write = std::move(settings_write)};
+  char* next = queued.text.get();
+  for (std::string_view& arg : queued.args) {
+    arg = {next, arg.copy(next, arg.size())};
+    next += arg.size();
+  }
+  queued.logged_args.assign(queued.settings_write.begin(), queued.settings_write.end());
   bytes_ += BytesOf(args);
   arguments_ += args.size();
   Count(queued);
   if (const std::optional<int> db = queued.Selects(INT32_MAX)) selected_ = db;
-  slow_ = slow_ || !IsFast(*command, args) || command->Is(commands::kScript) ||
-          arguments_ > kFastQueueArguments || bytes_ > kFastBytes;
+  slow_commands_ += !IsFast(*command, args) || command->Is(commands::kScript);
+  constexpr size_t kTypicalCommands = 4;
+  if (commands_.empty()) commands_.reserve(kTypicalCommands);
   commands_.push_back(std::move(queued));
 }
 
@@ -65,26 +76,17 @@ void QueuedCommands::Count(const Queued& queued) {
   has_write_ = has_write_ || queued.is_write();
   has_data_write_ = has_data_write_ || IsDataWrite(*queued.command);
   has_deny_oom_ = has_deny_oom_ || queued.command->Is(commands::kDenyOom);
+  stripes_.Merge(CommandTable::Stripes(*queued.command, queued.args));
+  // Lock all stripes for server commands such as INFO and DEBUG DIGEST, which may read any key.
+  if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast))
+    stripes_.AddAll();
 }
 
 void QueuedCommands::Refuse(size_t index, std::string error) {
   commands_[index].refusal = std::move(error);
   has_write_ = has_data_write_ = has_deny_oom_ = false;
+  stripes_ = {};
   for (const Queued& queued : commands_) Count(queued);
-}
-
-keyspace::StripeSet QueuedCommands::Stripes() const {
-  keyspace::StripeSet stripes;
-  for (const Queued& queued : commands_) {
-    if (!queued.refusal.empty()) continue;
-    const auto args = queued.Args();
-    stripes.Merge(CommandTable::Stripes(*queued.command, args));
-    // Lock all stripes for server commands such as INFO and DEBUG DIGEST, which may read any key.
-    if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
-      stripes.AddAll();
-    }
-  }
-  return stripes;
 }
 
 void Transaction::AddWatch(keyspace::KeyWatch watch) {
@@ -103,7 +105,18 @@ void Transaction::Unwatch() {
   elided_watch.reset();
 }
 
-bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQueueArguments; }
+bool Transaction::large() const {
+  return queue.arguments() > kFastQueueArguments || queue.bytes() > kFastBytes ||
+         watches.size() > kFastQueueArguments;
+}
+
+bool Transaction::IsShort(keyspace::Keyspace& keyspace,
+                          const keyspace::AccessContext& access) const {
+  const auto is_short = [&](const QueuedCommands::Queued& queued) {
+    return IsShortStep(keyspace, *queued.command, queued.args, queued.db, access);
+  };
+  return !slow() || (!large() && std::ranges::all_of(queue.commands(), is_short));
+}
 
 keyspace::StripeSet Transaction::Stripes() const {
   keyspace::StripeSet stripes = queue.Stripes();
@@ -120,11 +133,11 @@ void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
   for (const auto& queued : queue.commands()) {
     if (!queued.command->Is(commands::kReadOnly) || !queued.refusal.empty()) continue;
     const keyspace::Db db(keyspace, queued.db, access);
-    const auto args = queued.Args();
+    const Args args = queued.args;
     if (CommandTable::Stripes(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
     positions.clear();
     if (!CommandTable::KeyPositions(*queued.command, args, &positions)) continue;
-    for (const int i : positions) db.NoteExpired(queued.args[static_cast<size_t>(i)]);
+    for (const int i : positions) db.NoteExpired(args[static_cast<size_t>(i)]);
   }
 }
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -22,21 +23,18 @@ class QueuedCommands {
  public:
   struct Queued {
     const commands::Command* command = nullptr;
-    std::vector<std::string> args;
+    std::unique_ptr<char[]> text;  // The bytes of `args`.
+    std::vector<std::string_view> args;
     int db = 0;           // Set by ResolveDatabases.
     std::string refusal;  // If set, EXEC replies with this error and skips the command.
-    // The logged form of a script. Empty for other commands.
+    // The logged form of a script, or a view of `settings_write`. Empty for other commands.
     std::vector<std::string_view> logged_args;
     // For a command that changes replicated settings, the write that is logged in its place. Empty
     // for other commands.
     std::vector<std::string> settings_write;
     bool logged_message = false;  // A PUBLISH or SPUBLISH after LogMessages.
 
-    std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
-    std::vector<std::string_view> LoggedArgs() const {
-      if (!settings_write.empty()) return {settings_write.begin(), settings_write.end()};
-      return logged_args.empty() ? Args() : logged_args;
-    }
+    commands::Args LoggedArgs() const { return logged_args.empty() ? args : logged_args; }
     // Returns the database that the command selects, or nullopt unless it is a valid SELECT on a
     // server with `databases` databases.
     std::optional<int> Selects(int databases) const;
@@ -79,9 +77,11 @@ class QueuedCommands {
   bool has_write() const { return has_write_; }
   bool has_data_write() const { return has_data_write_; }
   bool has_deny_oom() const { return has_deny_oom_; }
-  bool slow() const { return slow_; }
+  size_t arguments() const { return arguments_; }
+  // Returns the number of commands that are not fast.
+  size_t slow_commands() const { return slow_commands_; }
   // Returns the stripes that must be locked for the transaction to run atomically.
-  keyspace::StripeSet Stripes() const;
+  keyspace::StripeSet Stripes() const { return stripes_; }
 
  private:
   std::vector<Queued> commands_;
@@ -89,11 +89,12 @@ class QueuedCommands {
 
   size_t bytes_ = 0;
   size_t arguments_ = 0;
+  size_t slow_commands_ = 0;
+  keyspace::StripeSet stripes_;
   std::optional<int> selected_;
   bool has_write_ = false;
   bool has_data_write_ = false;
   bool has_deny_oom_ = false;
-  bool slow_ = false;
 };
 
 // The value of raft::Watches::since for a transaction without a log record.
@@ -129,8 +130,13 @@ struct Transaction {
   // Returns the size of the queued commands and watched keys, which is an upper bound on the size
   // of the log record.
   size_t bytes() const { return queue.bytes() + watch_bytes; }
-  // Returns true if the transaction must not run on a net loop.
-  bool slow() const;
+  // Returns true if the transaction is too large for a net loop, whatever its commands are.
+  bool large() const;
+  // Returns true unless a net loop may run the transaction whatever its keys hold.
+  bool slow() const { return large() || queue.slow_commands() != 0; }
+  // Returns true if a net loop may run the transaction on the current values (IsShortStep).
+  // Requires QueuedCommands::ResolveDatabases. The calling thread must not hold any stripe lock.
+  bool IsShort(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   keyspace::StripeSet Stripes() const;
   // Reports to `access.due` any expired keys that are watched or that the queued reads will access.
   // The caller must hold the locks of all stripes in Stripes().

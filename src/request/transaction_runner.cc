@@ -30,15 +30,13 @@ using resp::ReplyWriter;
 
 namespace {
 
-// Returns one step for each queued command. The steps point into `storage`, which must be empty.
-std::vector<TransactionStep> StepsOfQueue(const QueuedCommands& queue,
-                                          std::vector<std::vector<std::string_view>>* storage) {
+// Returns one step for each queued command. The steps point into `queue`.
+std::vector<TransactionStep> StepsOfQueue(const QueuedCommands& queue) {
   std::vector<TransactionStep> steps(queue.size());
-  if (queue.has_write()) storage->reserve(queue.size());
   for (size_t i = 0; i < queue.size(); ++i) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
     if (!queued.is_write()) continue;
-    const commands::Args args = storage->emplace_back(queued.LoggedArgs());
+    const commands::Args args = queued.LoggedArgs();
     steps[i] = {.logged = true,
                 .write = commands::CommandTable::Get().Find(args),
                 .args = args,
@@ -165,12 +163,11 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
     queue.LogMessages();
   }
   const bool attaches = !queue.has_write() && batch.has_pending_writes();
+  queue.ResolveDatabases(request.db, keyspace_->databases());
+  const bool slow = attaches ? session.multi.slow() : !reads_->IsShort(batch, session.multi);
   // Move a slow transaction to a worker if this thread must not block, or if the transaction is
   // read-only and would otherwise run in the applier and delay it.
-  if (session.multi.slow() && (ThreadMayBlock() == MayBlock::kNo || attaches)) {
-    return Step::kMoveToWorker;
-  }
-  queue.ResolveDatabases(request.db, keyspace_->databases());
+  if (slow && (ThreadMayBlock() == MayBlock::kNo || attaches)) return Step::kMoveToWorker;
   if (!queue.has_write() && !attaches) return RunReadOnly(batch, request);
 
   // The record names the last entry that is wholly applied. If the entry in progress has overrun
@@ -185,7 +182,7 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
       grows ? memory_->Reserve(batch, request) : memory_->ReserveExempt(batch, request);
   if (const std::optional<Step> step = memory.StepFor(batch, queue.has_deny_oom())) return *step;
   if (const auto step = scripts_->PrepareQueued(batch, request, memory.refused())) return *step;
-  return Log(batch, request);
+  return Log(batch, request, slow);
 }
 
 Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
@@ -213,7 +210,7 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
                       [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
 }
 
-Step TransactionRunner::Log(Batch& batch, Request& request) {
+Step TransactionRunner::Log(Batch& batch, Request& request, bool slow) {
   request.transaction = std::make_unique<Transaction>(batch.session().multi.Take());
   const raft::LogIndex applied = node_->applied_index();  // Read it before the watches.
   if (request.transaction->WatchedKeyChanged()) {
@@ -221,7 +218,7 @@ Step TransactionRunner::Log(Batch& batch, Request& request) {
   }
   if (request.transaction->queue.has_write()) request.transaction->unchanged_at = applied;
   request.transaction->AppendRecord(batch.NextRecord(request.transaction->Stripes()));
-  batch.MarkSlow(request.transaction->slow());
+  batch.MarkSlow(slow);
   batch.LeaveToApplier(request, RequestState::kExec);
   // Later requests must see a change of the session, which happens only in the applier.
   const bool changes_session = std::ranges::any_of(
@@ -254,8 +251,7 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
              exec.transaction->WatchedKeyChanged()) {
     reply.NullArray();
   } else {
-    std::vector<std::vector<std::string_view>> logged_args;
-    const std::vector<TransactionStep> steps = StepsOfQueue(exec.transaction->queue, &logged_args);
+    const std::vector<TransactionStep> steps = StepsOfQueue(exec.transaction->queue);
     switch (CheckTransaction(*keyspace_, access, exec.transaction->WatchedKeys(), steps)) {
       case TransactionVerdict::kRun:
         RunAndReply(batch, exec, steps, access, seed, reply);
@@ -293,7 +289,7 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
   const auto exclusive = queue.has_write() ? exec.transaction->Stripes() : keyspace::StripeSet();
   RunTransaction(*keyspace_, access, seed, exclusive, steps, [&](size_t i, const auto& run_write) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
-    const std::vector<std::string_view> args = queued.Args();
+    const commands::Args args = queued.args;
     const Call call{*queued.command, args, queued.db, exec.tracked};
     // Do not defer the reply of a command that scans all keys. A deferred scan may have to start
     // over, which is impossible inside a transaction.

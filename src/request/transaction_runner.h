@@ -57,7 +57,7 @@ class TransactionRunner {
   Step ExecuteWatch(Batch& batch, Request& request);
   Step ExecuteExec(Batch& batch, Request& request);
   Step RunReadOnly(Batch& batch, Request& request);
-  Step Log(Batch& batch, Request& request);
+  Step Log(Batch& batch, Request& request, bool slow);
   void RunAndReply(Batch& batch, const Request& exec, std::span<const TransactionStep> steps,
                    const keyspace::AccessContext& access, uint64_t seed, resp::ReplyWriter& reply);
   Step AnswerStatus(Batch& batch, Request& request, std::string_view error = {});

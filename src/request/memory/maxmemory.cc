@@ -370,7 +370,7 @@ bool AwaitsOtherWrites(uint64_t bytes) {
 bool ForEachWrite(const Batch& batch, const Request& request, const auto& visit) {
   if (!request.is_exec()) return visit(*request.command, batch.ArgsOf(request), request.db);
   return std::ranges::all_of(batch.session().multi.queue.commands(), [&](const auto& queued) {
-    return !queued.is_write() || visit(*queued.command, queued.Args(), queued.db);
+    return !queued.is_write() || visit(*queued.command, queued.args, queued.db);
   });
 }
 
