@@ -11,6 +11,7 @@ PYTHON ?= /usr/bin/python3
 # Only the command line sets these, because the environment may have variables of the same names.
 SUITE =
 EXCEPT =
+BACKEND =
 DATE = $(shell git log -1 --format=%cs)
 ifeq ($(origin NAME),command line)
 $(error NAME= has been replaced by targets such as bench-cache, and by `make verify SUITE=...`. `make` lists them)
@@ -74,6 +75,10 @@ arm64:
 run: configure-server ## start a server in the foreground (CONF=conf/kiwi.conf ARGS="--port 6380")
 	@$(NINJA) build kiwi-server
 	@exec $(SERVER) $(CONF) $(ARGS)
+
+demo: programs ## flood, partition and kill nodes under an application, in two minutes (BACKEND=rocksdb or leveldb; PORTS=a,b,c)
+	@deps/install.sh demo
+	@exec $(PYTHON) examples/demo/demo.py $(if $(BACKEND),--backend $(BACKEND)) $(if $(PORTS),--ports $(PORTS)) $(ARGS)
 
 cluster: programs ## start three nodes on ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c TLS=1 SHARDS=3 NODES=3 EXTRA=1)
 	@exec build/src/kiwi-ctl cluster create --dir $(or $(DIR),kiwi-cluster) $(if $(PORTS),--ports $(PORTS)) \
@@ -166,8 +171,9 @@ docs-manifests: ## generate the Kubernetes manifests (needs micromamba)
 	@deps/kubernetes.sh
 	@$(PYTHON) tests/deploy/kubernetes/manifests.py
 
-docs-pictures: test-deps programs ## draw docs/grafana/*.png
-	@deps/install.sh docs
+docs-pictures: test-deps programs ## draw docs/grafana/*.png and docs/status-page.png
+	@deps/install.sh docs browser
+	@$(PYTHON) tests/integration/monitoring/draw_status_page.py
 	@$(PYTHON) tests/integration/monitoring/draw_dashboards.py --server $(SERVER) $(ARGS)
 
 ### Benchmarks, most of which update docs/performance*.md (ARGS=--help)

@@ -1,13 +1,12 @@
 """Runs kiwi-ctl."""
 import os
-import random
 import re
 import signal
 import subprocess
 
 from testing import certificates, needs, paths
 from testing.keys import KEY_FILE
-from testing.ports import CTL_PORTS, is_free
+from testing.ports import free_ctl_ports
 from testing.resp import Client, as_dict
 from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
@@ -120,8 +119,7 @@ class LocalCluster:
 
     def __init__(self, folder, *server_args, tls=False, flags=(), size=3, ports=None):
         self.killed = set()
-        free = [p for p in CTL_PORTS if all(is_free(p + above) for above in (0, 9_000, 10_000))]  # metrics, raft
-        self.ports = ports or random.SystemRandom().sample(free, size)
+        self.ports = ports or free_ctl_ports(size)
         self.folder = folder / f"extra{self.ports[0]}" if "--extra" in flags else folder
         self.folder.mkdir(exist_ok=True)
         self.out = self.folder / "kiwi-ctl.log"

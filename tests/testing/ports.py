@@ -47,3 +47,9 @@ def free_port():
         if is_free(port):
             return port
     raise RuntimeError("no free port")
+
+
+def free_ctl_ports(count):
+    """Returns client ports for `kiwi-ctl cluster create`, whose ports for metrics and Raft are unused too."""
+    free = [port for port in CTL_PORTS if all(is_free(port + above) for above in (0, 9_000, 10_000))]
+    return random.SystemRandom().sample(free, count)

@@ -1,13 +1,12 @@
-"""The status page. `make verify SUITE=slow` runs the test that needs a browser, which also takes a screenshot."""
+"""The status page. `make verify SUITE=slow` runs the test that needs a browser."""
 import base64
-import os
 import re
-import shutil
 import urllib.request
 
 import pytest
 
 from testing import paths
+from testing.browser import chromium
 from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
 from testing.exposition import get, scrape, value
@@ -20,8 +19,6 @@ from watched_cluster import Load
 
 TOKEN = "the-token"
 LOGIN = {"Authorization": "Basic " + base64.b64encode(f"anna:{TOKEN}".encode()).decode()}
-CHROMIUM_FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-                  "--disable-component-update", "--disable-sync", "--no-proxy-server", "--hide-scrollbars"]
 
 
 def test_the_page_and_its_files_need_the_token(start_node):
@@ -91,16 +88,7 @@ class Page:
 
 @pytest.fixture
 def page():
-    # Only `make verify SUITE=slow` installs Selenium.
-    from selenium import webdriver
-    from selenium.webdriver.chrome.service import Service
-    options = webdriver.ChromeOptions()
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    for flag in CHROMIUM_FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else []):
-        options.add_argument(flag)
-    with webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options) as driver:
-        driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride",
-                               {"width": 1280, "height": 774, "deviceScaleFactor": 1, "mobile": False})
+    with chromium() as driver:
         yield Page(driver)
 
 
@@ -152,7 +140,6 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
         page.wait_for_points(2)
         page.expect("conditions", rf"^degraded\tmember-down\tfor \d+ s\s+node {third.id}\b.*\nRemedy: start")
         assert page.text("verdict") == "This node is degraded"
-        page.driver.save_screenshot(str(paths.build_dir / "status-page.png"))
         ok(new.command("FAULT.CLEAR"))
     check_markup_stays_text(page, new)
     check_median_since_an_empty_histogram(page)
