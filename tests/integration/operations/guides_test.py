@@ -27,7 +27,7 @@ GUIDES = paths.ROOT / "docs" / "guides"
 IMPORT_FILES, = headings(GUIDES / "migrate.md", "Import files")
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
-         "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
+         "kiwi-ctl --node 127.0.0.1:7001 trace", "redis-cli -p 7002 raft.status", "sleep 3; redis-cli", "tail")
 WITH_OWN_CLUSTER = ("cache.md", "first-application.md", "shards.md")
 SECONDS = 60
 FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end)"
@@ -47,7 +47,7 @@ class Reader:
         self.shells = []
 
     def run(self, command):
-        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|1710[123])\b",
+        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|16003|1710[123])\b",
                             lambda m: m[1] + str(self.ports.get(int(m[2]), m[2])), command)
         if command.endswith("&"):
             self.shells.append(subprocess.Popen(["bash", "-c", f"exec {translated[:-1]}"], cwd=self.folder,
@@ -129,10 +129,10 @@ def test_the_guide_to_the_cache_shows_what_its_commands_print(tmp_path):
 @pytest.mark.smoke
 def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
     text = (paths.ROOT / "README.md").read_text()
-    options = re.search(r'^make cluster ARGS="(.*)"$', text, re.M)[1].split()
+    options = re.search(r'^make cluster DIR=\S+ ARGS="(.*)"$', text, re.M)[1].split()
     with LocalCluster(tmp_path, *options, *(f"--{name}={value}" for name, value in STEADY.items())) as cluster:
         cluster.killed.add(0)  # The other two nodes must still run at the end.
-        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)))
+        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)) | {16003: cluster.ports[2] + 9000})
         for step in steps(text):
             reader.follow("README.md", *step)
         wait_until("node 1 is dead", lambda: "node 1 has exited (killed by signal 9)" in cluster.said())
