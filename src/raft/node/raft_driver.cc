@@ -319,8 +319,8 @@ bool RaftDriver::Tick() {
       BroadcastTime();
     }
     actions = ProcessReady();
-    parts_.reads->TakeExpired(/*may_catch_up=*/leader() != kNoNode && !storage_failed(),
-                              &actions.reads);
+    const bool may_catch_up = leader() != kNoNode && !storage_failed() && !parts_.writer->stalled();
+    parts_.reads->TakeExpired(may_catch_up, &actions.reads);
   }
   Dispatch(actions);
   return snapshot_wanted;

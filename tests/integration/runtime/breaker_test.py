@@ -318,6 +318,18 @@ def test_impatient_clients_open_the_default_breaker_when_writes_hang(start_node)
     wait_until("it closes", lambda: operator.command("SET", "k", 2) == "OK" and states(operator)[1] == "closed")
 
 
+def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster):
+    cluster = start_cluster(REAL_FAULTS | {"raft.leader-wait-ms": 2000})
+    leader, follower = cluster.wait_serving(), cluster.followers()[0]
+    # A node that is catching up would let the read wait for longer than the fault lasts.
+    operator = follower.client()
+    operator.command("FAULT.INJECT", "slow-disk", 30_000)
+    ok(leader.command("SET", "k", 1))
+    assert str(follower.command("GET", "k")).startswith("LOADING")
+    operator.command("FAULT.CLEAR")
+    wait_until("it has caught up", lambda: follower.command("GET", "k") == b"1")
+
+
 @pytest.mark.parametrize("event", ["kill", "pause", "stop"])
 def test_a_failover_opens_no_breaker(start_cluster, event):
     cluster = start_cluster({"raft.election-timeout-min-ms": 1500, "raft.election-timeout-max-ms": 2000})
