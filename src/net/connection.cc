@@ -239,7 +239,8 @@ ssize_t Connection::Receive(const BatchedRead& batched) {
   std::memcpy(input_.tail(), batched.buffer.data(), bytes);
   input_.Commit(bytes);
   // A pipeline that is cut here would become two batches. The next poll reports an end of input.
-  return bytes < batched.buffer.size() ? n : n + std::max<ssize_t>(0, Receive());
+  const bool reads_rest = bytes == batched.buffer.size() && !loop_->input_full();
+  return reads_rest ? n + std::max<ssize_t>(0, Receive()) : n;
 }
 
 // Points input_ at the memory to read into: the loop's slab, or a private block for a large value.

@@ -130,7 +130,7 @@ class RaftDriver {
   // call must then be repeated after HoldMonitor::kPulseNs.
   bool WatchLeases() KIWI_EXCLUDES(mu_);
   // Only passes the message to the core. Nothing is published, sent or written until the next
-  // Ready is taken, so for all others the message has not arrived before. The caller must call
+  // Ready is taken, so for peers and readers the message arrives only then. The caller must call
   // ProcessSteps or Node::Kick soon, once for all the messages that it has received.
   void Step(Message&& message) KIWI_EXCLUDES(mu_);
   bool has_steps() const { return has_steps_.load(std::memory_order_relaxed); }
