@@ -65,9 +65,8 @@ void LogPersister::Stop() {
 void LogPersister::Kick(MayBlock may_block) {
   RaftDriver& driver = *parts_.driver;
   if (!driver.has_steps() && !parts_.proposer->queue().Has(ProposalQueue::Bulk::kLeave)) return;
-  const bool replicates_disk = peers_ != nullptr && options_.log_on_disk;
-  const bool may_write = (!replicates_disk || may_block == MayBlock::kYes) &&
-                         (parts_.writer->mode() != FsyncMode::kAlways || parts_.writer->quick());
+  const bool stops_links = peers_ != nullptr && options_.log_on_disk && may_block == MayBlock::kNo;
+  const bool may_write = parts_.writer->mode() != FsyncMode::kAlways && !stops_links;
   // If another thread owns the log, it looks for work again after releasing it.
   const bool owns_log = may_write && parts_.writer->Acquire();
   if (owns_log) Drive(Owner::kProposer);
@@ -162,11 +161,8 @@ void LogPersister::Drive(Owner owner) {
     const uint64_t bytes = work->entry_bytes();
     if (!Write(*work, sync, limits.caller_applies)) return;
     --writes_left;
-    if (!sync || writer.quick()) continue;
-    // The sync was slow, so an inline caller stops here and leaves further writes to the log
-    // thread.
-    if (limits.inline_caller) writes_left = 0;
-    if (on_log_thread && peers_ == nullptr && bytes < kGroupCommitBytesMax) DelayForGroupCommit();
+    if (sync && on_log_thread && peers_ == nullptr && bytes < kGroupCommitBytesMax)
+      DelayForGroupCommit();
   }
 }
 

@@ -1,10 +1,10 @@
 // Writes the Raft driver's pending entries and state to the log, compacts the log after
 // checkpoints, and recovers the log from disk errors.
 //
-// One thread at a time owns the log (LogWriter::Acquire). While syncs are fast, a proposing thread
-// takes ownership for a few writes, and so does the net loop that receives a leader's entries.
-// Otherwise the log thread writes. The log thread also runs the periodic syncs and the recovery.
-// In a cluster, a net loop writes only a log in memory: a disk that hung would stop the data links,
+// One thread at a time owns the log (LogWriter::Acquire). The log thread performs every write that
+// includes a sync, the periodic syncs and the recovery. A proposing thread takes ownership for a
+// few writes without a sync, and so does the net loop that receives a leader's entries. In a
+// cluster, a net loop writes only a log in memory: a disk that hung would stop the data links,
 // which the leader needs in order to hand over.
 //
 // Compaction keeps the entries that a connected member or the archiver still needs, because sending
@@ -118,8 +118,8 @@ class LogPersister {
   void Stop();
 
   // Takes one turn of Raft for the queued proposals and the stepped messages: batches, sends,
-  // writes and applies. Leaves the write to the log thread if syncs are slow, and always if a net
-  // loop in a cluster would write to a disk. Call once after a group of proposals or messages.
+  // writes and applies. Leaves the write to the log thread if it needs a sync, or if a net loop in
+  // a cluster would write to a disk. Call once after a group of proposals or messages.
   void Kick(MayBlock may_block);
   // Wakes the log thread to write the queued proposals. Bulk proposals need this, because Kick does
   // not write them.

@@ -110,12 +110,11 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   KIWI_LOG(kTrace, "log written entries={} sync={} us={}", work.entries.size(), sync, ns / 1000);
   KIWI_RETURN_IF_ERROR(written);
   mark_.Written(last, sync);
-  if (sync) {
-    sync_times_.Record(static_cast<uint64_t>(std::max<int64_t>(0, ns)));
-    policy_.Note(ns);
-  }
   writes_.fetch_add(1, std::memory_order_relaxed);
   if (sync) {
+    sync_times_.Record(static_cast<uint64_t>(std::max<int64_t>(0, ns)));
+    constexpr int64_t kSmoothing = 8;
+    average_sync_ns_ += (ns - average_sync_ns_) / (average_sync_ns_ == 0 ? 1 : kSmoothing);
     syncs_.fetch_add(1, std::memory_order_relaxed);
   } else {
     dirty_.store(true);

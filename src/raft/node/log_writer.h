@@ -1,8 +1,7 @@
 // Writes and syncs a node's Raft log, and measures how long that takes.
 //
 // One thread at a time owns the log: either a proposing thread, for a bounded number of writes, or
-// the log thread, which waits in LogWriter::Sleep while it has no work. SyncPolicy uses the
-// measured times to decide which of the two performs the next sync.
+// the log thread, which waits in LogWriter::Sleep while it has no work.
 #pragma once
 
 #include <algorithm>
@@ -11,7 +10,6 @@
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
-#include <limits>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -92,39 +90,6 @@ class LogWorkBuilder {
   std::optional<HardState> unwritten_;
 };
 
-// Decides which thread syncs the log. Syncing on the proposing thread saves two thread handoffs but
-// stalls a net loop, so it pays only while syncs are fast. Decision 012 has the measurements.
-//
-// Only the log's owner calls Note and average_sync_ns. Any thread may call Inline.
-class SyncPolicy {
- public:
-  // Syncs run inline while they take less than `quick_us`.
-  explicit SyncPolicy(int64_t quick_us) : quick_ns_(quick_us * 1000) {}
-
-  bool Inline() const { return inline_.load(std::memory_order_relaxed); }
-
-  int64_t average_sync_ns() const { return average_sync_ns_; }
-
-  void Note(int64_t ns) {
-    // A very slow sync replaces the average outright. That moves syncing to the log thread at once,
-    // and the average falls only slowly, so a stalling disk delays a net loop only once.
-    const bool stalled = ns > kStall * quick_ns_;
-    average_sync_ns_ = average_sync_ns_ == kUnknown || stalled
-                           ? ns
-                           : average_sync_ns_ + (ns - average_sync_ns_) / kSmoothing;
-    inline_.store(average_sync_ns_ < quick_ns_, std::memory_order_relaxed);
-  }
-
- private:
-  static constexpr int64_t kUnknown = std::numeric_limits<int64_t>::max();
-  static constexpr int64_t kStall = 20;
-  static constexpr int64_t kSmoothing = 8;
-
-  const int64_t quick_ns_;
-  std::atomic<bool> inline_{false};  // false until the first sync is timed
-  int64_t average_sync_ns_ = kUnknown;
-};
-
 // Tracks how much of the log is durable. With raft.fsync everysec or no, entries are committed and
 // applied before they are durable, and clients may wait for that (WAITAOF). One writer and one
 // syncer may use it concurrently.
@@ -177,7 +142,7 @@ class LogWriter {
  public:
   // `log` and `clock` must outlive the writer.
   LogWriter(const NodeOptions& options, Storage* log, Clock* clock)
-      : log_(log), clock_(clock), mode_(options.fsync), policy_(options.inline_sync_us) {}
+      : log_(log), clock_(clock), mode_(options.fsync) {}
 
   // --- Ownership and wake-ups, for any thread ---
   bool Acquire() { return !owned_.exchange(true); }
@@ -195,7 +160,8 @@ class LogWriter {
 
   // --- For the log's owner only ---
   Status Write(const LogWork& work, bool sync);
-  int64_t average_sync_ns() const { return policy_.average_sync_ns(); }
+  // Returns a moving average of the writes that have included a sync.
+  int64_t average_sync_ns() const { return average_sync_ns_; }
 
   // --- For any thread ---
   // Syncs earlier unsynced writes.
@@ -215,8 +181,6 @@ class LogWriter {
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }
-  // Returns true while syncs are fast enough for the proposing thread to perform them.
-  bool quick() const { return policy_.Inline(); }
   // Returns how long the running sync has taken so far, or 0 if none runs.
   int64_t sync_age_ns() const {
     const int64_t since_ns = sync_since_ns_.load(std::memory_order_relaxed);
@@ -244,7 +208,7 @@ class LogWriter {
   std::atomic<int64_t> sync_since_ns_{0};  // 0 unless a sync is running
   metrics::Peak slowest_ns_;
   // Written only by the log's owner.
-  SyncPolicy policy_;
+  int64_t average_sync_ns_ = 0;
   metrics::HistogramCell<metrics::CoarseBuckets> sync_times_;
 
   Mutex mu_;

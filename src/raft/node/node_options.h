@@ -51,10 +51,7 @@ struct NodeOptions {
   CheckpointPolicy checkpoints;
   int64_t storage_retry_ms = 200;      // retry interval of a failed log
   int64_t checkpoint_retry_ms = 1000;  // minimum pause after a failed checkpoint
-  // While syncs take less than this, the proposing thread syncs the log itself, because a handoff
-  // to the log thread costs more (SyncPolicy). 0: the log thread always syncs.
-  int64_t inline_sync_us = 300;
-  EntryTime clock;     // the state machine's replicated clock at start
+  EntryTime clock;                     // the state machine's replicated clock at start
   ApplyMark last_run;  // Where the previous process crashed or hung, if it did (poison_tracker.h).
   ReadMode read_mode = ReadMode::kLease;
   bool follower_leases = true;

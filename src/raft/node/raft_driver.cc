@@ -501,10 +501,8 @@ LogWork* RaftDriver::TakeLogWork(const WorkLimits& limits) {
 }
 
 bool RaftDriver::SuitsInlineCaller(const LogWork& work) const {
-  if (work.entry_bytes() >= kInlineWriteBytesMax) return false;
-  if (peers_ == nullptr) return true;
   // A truncation may wait for the readers of the log.
-  return !work.must_sync &&
+  return work.entry_bytes() < kInlineWriteBytesMax && !work.must_sync &&
          (work.entries.empty() || work.entries.front().index > parts_.writer->written());
 }
 

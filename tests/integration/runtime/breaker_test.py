@@ -310,12 +310,25 @@ def abandon_writes(servers, until, priority="normal"):
 def test_impatient_clients_open_the_default_breaker_when_writes_hang(start_node):
     node = start_node(REAL_FAULTS)
     operator = node.client()
+    ok(operator.command("SET", "k", 1))
     fault = operator.command("FAULT.INJECT", "slow-disk", 1500)
-    ok(operator.command("SET", "k", 1))  # From now on the log thread syncs, and not the loop.
     abandon_writes([node], lambda: runtime(operator)["breaker_normal_opened"] != "0")
     assert transitions(operator)[0][3] == "failures" and operator.command("GET", "k") == b"1"
     assert operator.command("FAULT.CLEAR", fault) == 1
     wait_until("it closes", lambda: operator.command("SET", "k", 2) == "OK" and states(operator)[1] == "closed")
+
+
+def test_the_first_stalled_sync_delays_only_writes(start_node):
+    node = start_node(FAULTS)
+    reader, writer = node.client(), node.client()
+    for _ in range(50):
+        ok(writer.command("SET", "k", 1))
+    fault = reader.command("FAULT.INJECT", "slow-disk", 60_000)
+    writer.send(encode("SET", "other", 1))
+    wait_condition(node, "disk-stalled")
+    assert reader.command("GET", "k") == b"1"
+    assert reader.command("FAULT.CLEAR", fault) == 1
+    ok(writer.read())
 
 
 def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster):

@@ -154,7 +154,7 @@ class TestCluster;
 // a transport's.
 class Host final : public Peers {
  public:
-  Host(TestCluster* group, NodeId id, int64_t leader_wait_ms);
+  Host(TestCluster* group, NodeId id, int64_t leader_wait_ms, FsyncMode fsync);
   ~Host() override { Stop(); }
 
   void Start() {
@@ -206,7 +206,7 @@ class Host final : public Peers {
   std::atomic<LogIndex> wanted_log_end{kNoLimit};  // of a peer that is being sent a snapshot
 
  private:
-  static NodeOptions Options(NodeId id, int64_t leader_wait_ms) {
+  static NodeOptions Options(NodeId id, int64_t leader_wait_ms, FsyncMode fsync) {
     NodeOptions options;
     options.core.id = id;
     options.core.random_seed = id * 7919;
@@ -216,6 +216,7 @@ class Host final : public Peers {
     options.core.clock_drift_percent = 15;
     options.core.tick_ms = 10;
     options.leader_wait_ms = leader_wait_ms;
+    options.fsync = fsync;
     options.storage_retry_ms = 10;
     return options;
   }
@@ -248,9 +249,9 @@ class Host final : public Peers {
 class TestCluster {
  public:
   explicit TestCluster(NodeId size, const std::function<void(NodeId)>& before_write = {},
-                       int64_t leader_wait_ms = 10'000) {
+                       int64_t leader_wait_ms = 10'000, FsyncMode fsync = FsyncMode::kAlways) {
     for (NodeId id = 1; id <= size; ++id)
-      hosts_.push_back(std::make_unique<Host>(this, id, leader_wait_ms));
+      hosts_.push_back(std::make_unique<Host>(this, id, leader_wait_ms, fsync));
     for (NodeId id = 1; id <= size && before_write; ++id) {
       host(id).log().before_write = [before_write, id] { before_write(id); };
     }
@@ -295,12 +296,12 @@ inline Membership Voters(NodeId size) {
   return conf;
 }
 
-inline Host::Host(TestCluster* group, NodeId id, int64_t leader_wait_ms)
+inline Host::Host(TestCluster* group, NodeId id, int64_t leader_wait_ms, FsyncMode fsync)
     : group_(group),
       id_(id),
       machine_(id),
       node_(
-          Options(id, leader_wait_ms), &log_, [this] { return log_.Room(); },
+          Options(id, leader_wait_ms, fsync), &log_, [this] { return log_.Room(); },
           [] { return Status::Ok(); }, &machine_, &SystemClock()) {
   // Further nodes have joined, and wait for a snapshot.
   if (id <= 3) {

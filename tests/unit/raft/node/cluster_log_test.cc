@@ -75,9 +75,12 @@ TEST(ClusterLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   const std::thread::id proposer = std::this_thread::get_id();
   int in_a_row = 0;  // used only by the proposer
   std::function<bool()> bring_more;
-  TestCluster group(3, [&](NodeId) {
-    if (std::this_thread::get_id() == proposer && in_a_row < kMost && bring_more()) ++in_a_row;
-  });
+  TestCluster group(
+      3,
+      [&](NodeId) {
+        if (std::this_thread::get_id() == proposer && in_a_row < kMost && bring_more()) ++in_a_row;
+      },
+      /*leader_wait_ms=*/10'000, FsyncMode::kEverysec);
   const NodeId leader = group.WaitForLeader();
   const NodeId follower = group.Follower(leader);
   std::deque<Write> brought;

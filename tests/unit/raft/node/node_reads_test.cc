@@ -118,7 +118,6 @@ class NodeReadsTest : public ::testing::Test {
     options.storage_retry_ms = 1;
     options.core.tick_ms = 5;
     options.leader_wait_ms = 600'000;  // No request times out.
-    options.inline_sync_us = 0;
     auto node = std::make_unique<Node>(
         options, &log_, [this] { return log_.read_status(); }, [] { return Status::Ok(); }, machine,
         &SystemClock());

@@ -185,7 +185,6 @@ class NodeTest : public ::testing::TestWithParam<FsyncMode> {
     options.checkpoints.log_max_bytes = log_max_bytes_;
     options.checkpoints.growth_bytes =
         std::min(options.checkpoints.growth_bytes, log_max_bytes_ / 4);
-    options.inline_sync_us = 0;  // proposers never wait for the held disk themselves
     options.core.tick_ms = 5;
     auto node = std::make_unique<Node>(
         options, &storage_,
