@@ -24,8 +24,6 @@ namespace kiwi::request {
 
 namespace {
 
-// While a batch is in flight, the session reads ahead up to this many bytes.
-constexpr size_t kMaxInputAhead = 64 << 10;
 // Replies of at least this many bytes are moved to the connection instead of copied.
 constexpr size_t kLargeReplies = 64 << 10;
 
@@ -59,8 +57,8 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       batch_(&path_, &state_, this),
       tracer_(&batch_, services->stages),
       parser_(&path_.keyspace, &state_, services->stats),
-      last_active_ms_(record_->endpoint.created_ms),
-      progress_ms_(last_active_ms_) {
+      buffers_(services->settings, &path_.backpressure, &state_),
+      last_active_ms_(record_->endpoint.created_ms) {
   batch_.watched.SetConnected(record_->endpoint.created_ms);
   connection_->SetHandler(this);
   home_->Add(this);
@@ -86,9 +84,8 @@ void Session::OnInput(net::Connection& connection) {
   Pump(now_ns);
 }
 
-void Session::OnDrained(net::Connection&) {
-  over_soft_since_ms_ = 0;
-  ReserveUnsent();
+void Session::OnDrained(net::Connection& connection) {
+  buffers_.OnDrained(connection);
   if (in_flight_ || moving_) return;
   Pump(SystemClock().MonotonicNs());
   // The loop has already run its batches for this iteration, so wake it to run any new one.
@@ -126,7 +123,7 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (paused_) LeavePause();
   if (in_flight_) OnClientLeft(now_ns, /*half_closed=*/false);
-  EndUnread(now_ns);
+  buffers_.EndAwaitingReader(now_ns);
   connection_ = nullptr;
   state_.NoteClosed();
   if (in_flight_) path_.EndWait(id(), WaitEnd::kClosed);
@@ -165,8 +162,9 @@ void Session::Pump(int64_t now_ns) {
   const bool replies_left = batch_.outcome.deferred.pending();
   if (!replies_left && (state_.closing() || path_.dispatcher.draining())) return;
   // A blocked client that has moved here holds up its queue until it is submitted.
-  if (MustAwaitReader() && !batch_.next_has_blocked()) return AwaitReader(now_ns);
-  EndUnread(now_ns);
+  if (buffers_.MustAwaitReader(*connection_) && !batch_.next_has_blocked())
+    return AwaitReader(now_ns);
+  if (buffers_.EndAwaitingReader(now_ns)) connection_->SetReadHint(0);
   if (batch_.finished() && !replies_left) {
     // The loop may not have been notified yet of messages that were queued before these requests
     // were sent. No reply may overtake them, because clients use PING to await invalidations.
@@ -262,7 +260,7 @@ void Session::RunOnLoop() {
     reply_peak_ = std::max(reply_peak_, outcome.reply_bytes());
     CountOutput(outcome.reply_bytes());
     MoveReplies(outcome, *connection_);
-    ReserveUnsent();
+    buffers_.ReserveUnsent(*connection_);
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
   // Send push messages only after the whole batch, not after each pass. A pass may have done only
@@ -412,7 +410,7 @@ void Session::SendPushes(int64_t now_ms) {
     }
   }
   CountOutput(sent);
-  ReserveUnsent();
+  buffers_.ReserveUnsent(*connection_);
   (void)OverOutputLimit(now_ms);
 }
 
@@ -420,16 +418,6 @@ void Session::SendPushes(int64_t now_ms) {
 
 namespace {
 
-constexpr size_t kUnauthenticatedInputMax = size_t{1} << 20;
-constexpr size_t kUnauthenticatedOutputMax = 64 << 10;
-// Read-ahead for a client stops while all other clients together hold more bytes than this. The
-// account alone would let clients that never read take half of a large machine.
-constexpr size_t kReadAheadOfOthers = 32 << 20;
-// A client is closed after this time if it reads no replies while its requests fill the input
-// buffer.
-constexpr int64_t kStuckMs = 10'000;
-// While memory is short, a client is closed if it holds buffers without progress for this long.
-constexpr int64_t kStalledMs = 2'000;
 // CLIENT LIST shows the peak reply size over this period, as Redis does.
 constexpr int64_t kReplyPeakMs = 5'000;
 
@@ -446,14 +434,6 @@ std::pair<std::string_view, Counter> OptionAndCounterOf(ClientLimit limit) {
   }
 }
 
-// Returns true if requests are being refused, and the buffers of clients are a main reason.
-bool ClientsExhaustMemory() {
-  memory::Account& account = memory::Account::OfProcess();
-  const uint64_t held =
-      account.reserved(memory::Use::kInput) + account.reserved(memory::Use::kReplies);
-  return account.Capacity() == 0 || (account.IsContended() && held > account.Capacity() / 2);
-}
-
 void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& record) {
   record.query_bytes.store(input.size(), std::memory_order_relaxed);
   record.query_free_bytes.store(input.capacity() - input.size(), std::memory_order_relaxed);
@@ -461,39 +441,23 @@ void UpdateInputSizes(const net::InputBuffer& input, connection::ClientRecord& r
 
 }  // namespace
 
-// Returns the limit on buffered input, which is lower for unauthenticated clients, as in Redis.
-// Call this only while the batch is idle or paused.
-size_t Session::InputLimit() const {
-  const size_t limit = services_.settings->query_buffer_limit();
-  return state_.authenticated() ? limit : std::min(limit, kUnauthenticatedInputMax);
-}
-
 // Closes the connection and returns true if its incomplete request, open transaction and
-// subscription names together exceed InputLimit().
+// subscription names together exceed the input limit.
 bool Session::OverInputLimit() {
   const size_t unfinished = batch_.requests.empty() ? connection_->input().size() : 0;
-  if (state_.multi.bytes() + state_.subscriptions().bytes() + unfinished <= InputLimit())
+  if (state_.multi.bytes() + state_.subscriptions().bytes() + unfinished <= buffers_.InputLimit())
     return false;
   CloseOver(ClientLimit::kQueryBuffer);
   return true;
-}
-
-inline bool Session::MustAwaitReader() const {
-  const size_t unsent = connection_->unsent_bytes();
-  return unsent > services_.settings->reply_backlog() ||
-         (unsent > kUnreservedClientBytes && ClientsExhaustMemory());
 }
 
 // Suspends execution while the client has too many unread replies. Some clients write all their
 // requests before they read the first reply, so the session keeps buffering input, and executes it
 // once the client starts reading.
 void Session::AwaitReader(int64_t now_ns) {
-  if (unread_since_ns_ == 0) path_.backpressure.unread.Begin(unread_since_ns_ = now_ns);
   const size_t input = connection_->input().size();
-  const size_t others = path_.backpressure.read_ahead.fetch_add(input - read_ahead_) - read_ahead_;
-  read_ahead_ = input;
-  if (!parser_.failed() && !state_.closing() && input < InputLimit() &&
-      others <= kReadAheadOfOthers && parser_.ReserveAhead(input + kMaxInputAhead)) {
+  if (buffers_.AwaitReader(input, now_ns) && !parser_.failed() && !state_.closing() &&
+      parser_.ReserveAhead(input + kMaxInputAhead)) {
     connection_->SetReadHint(net::Connection::kReadAhead);
     connection_->ResumeReading();
   } else {
@@ -519,7 +483,7 @@ void Session::WatchInFlight() {
     return;
   }
   if (connection_->input().size() >
-      (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
+      (paused_ ? buffers_.InputLimit() : services_.settings->query_buffer_limit())) {
     return CloseOver(ClientLimit::kQueryBuffer);
   }
   if (const size_t input = connection_->input().size();
@@ -532,73 +496,13 @@ void Session::WatchInFlight() {
   connection_->ResumeReading();
 }
 
-void Session::EndUnread(int64_t now_ns) {
-  if (unread_since_ns_ == 0) [[likely]]
-    return;
-  path_.backpressure.unread.End(std::exchange(unread_since_ns_, 0), now_ns);
-  path_.backpressure.read_ahead -= std::exchange(read_ahead_, 0);
-  if (connection_ != nullptr) connection_->SetReadHint(0);
-}
-
-// Returns the limit for which a client that neither sends nor reads must be closed, if any. If its
-// input buffer is full, it and the server would wait for each other forever. Any other client may
-// be as slow as it likes, until others need its memory.
-ClientLimit Session::CheckProgress(int64_t now_ms) {
-  const size_t input = connection_->input().size();
-  const size_t unsent = connection_->unsent_bytes();
-  const uint64_t moved = record_->input_bytes + input + record_->output_bytes - unsent;
-  const bool awaits_server = connection_->queued() || connection_->suspended() ||
-                             (in_flight_ && !record_->Has(connection::ClientRecord::kWaits));
-  if (awaits_server || input + unsent + record_->queued_bytes <= kUnreservedClientBytes ||
-      moved - progress_bytes_ > kUnreservedClientBytes) {
-    progress_bytes_ = moved;
-    progress_ms_ = now_ms;
-  }
-  if (now_ms - progress_ms_ > kStalledMs &&
-      (ClientsExhaustMemory() || !memory::Account::OfProcess().Tolerates(unsent)))
-    return ClientLimit::kContainer;
-  const bool full = unread_since_ns_ != 0 && input >= kMaxInputAhead && !connection_->reading() &&
-                    !state_.input_ended() && !state_.closing();
-  if (!full || now_ms - progress_ms_ <= kStuckMs) return ClientLimit::kNone;
-  return input >= InputLimit() ? ClientLimit::kQueryBuffer : ClientLimit::kContainer;
-}
-
-inline void Session::ReserveUnsent() {
-  const size_t bytes = connection_->own_unsent_bytes();
-  unsent_memory_.Resize(bytes > kUnreservedClientBytes ? bytes : 0);
-}
-
 // Deferred replies count as if they were already in the output buffer.
 size_t Session::UnsentBytes() const {
   return connection_->unsent_bytes() + (in_flight_ ? 0 : batch_.outcome.deferred.bytes());
 }
 
-// Returns the output buffer limit for the client's class. As in Redis, a monitor counts as a normal
-// client. But a monitor receives output without asking for it, so it gets the pubsub limit if
-// normal clients have no limit.
-connection::OutputLimit Session::OutputLimitOfClass() const {
-  // Unauthenticated clients have a low limit, as in Redis.
-  if (!in_flight_ && !state_.authenticated()) return {.hard_bytes = kUnauthenticatedOutputMax};
-  if (record_->Has(connection::ClientRecord::kReplica))
-    return services_.settings->replica_output_limit();
-  const connection::OutputLimit normal = services_.settings->output_limit();
-  const bool unlimited_monitor =
-      record_->Has(connection::ClientRecord::kMonitor) && normal.hard_bytes == 0;
-  const bool is_pubsub = record_->subscribed() || unlimited_monitor;
-  return is_pubsub ? services_.settings->pubsub_output_limit() : normal;
-}
-
 bool Session::OverOutputLimit(int64_t now_ms) {
-  const connection::OutputLimit limit = OutputLimitOfClass();
-  const size_t unsent = UnsentBytes();
-  bool over = limit.hard_bytes != 0 && unsent > limit.hard_bytes;
-  if (limit.soft_bytes == 0 || unsent <= limit.soft_bytes) {
-    over_soft_since_ms_ = 0;
-  } else if (over_soft_since_ms_ == 0) {
-    over_soft_since_ms_ = now_ms;
-  } else {
-    over = over || now_ms - over_soft_since_ms_ > limit.soft_seconds * 1000;
-  }
+  const bool over = buffers_.OverOutputLimit(UnsentBytes(), in_flight_, now_ms);
   if (over) CloseOver(ClientLimit::kOutputBuffer);
   return over;
 }
@@ -624,8 +528,8 @@ void Session::Tick(int64_t now_ms) {
   }
   UpdateUnsent();
   WatchInFlight();
-  if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
-  ReserveUnsent();
+  if (buffers_.awaits_reader() && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
+  buffers_.ReserveUnsent(*connection_);
   if (connection_->queued()) last_active_ms_ = now_ms;
   // A client that has left gives up on a frozen slot. It may only have closed its sending side, so
   // an ordinary handover gets time to end.
@@ -633,7 +537,8 @@ void Session::Tick(int64_t now_ms) {
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kHandoverMs &&
       !record_->Has(connection::ClientRecord::kBlocked))
     path_.parked.Interrupt(id());
-  if (const ClientLimit limit = CheckProgress(now_ms); limit != ClientLimit::kNone)
+  if (const ClientLimit limit = buffers_.CheckProgress(*connection_, in_flight_, now_ms);
+      limit != ClientLimit::kNone)
     return CloseOver(limit);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);
   if (idle && path_.gate.EndsConnection(record_->endpoint.created_ms, now_ms)) {

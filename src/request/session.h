@@ -10,7 +10,6 @@
 #include <memory>
 #include <string_view>
 
-#include "base/memory_account.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
 #include "clients/connection/push_queue.h"
@@ -18,6 +17,7 @@
 #include "request/batch.h"
 #include "request/batch_parser.h"
 #include "request/batch_runner.h"
+#include "request/client_buffers.h"
 #include "request/dispatcher.h"
 #include "request/session_state.h"
 #include "request/tracing.h"
@@ -80,16 +80,10 @@ class Session final : public net::Connection::Handler,
   void SendPushes(int64_t now_ms);
 
   // --- limits ---
-  size_t InputLimit() const;
   bool OverInputLimit();
   void AwaitReader(int64_t now_ns);
-  bool MustAwaitReader() const;
-  void EndUnread(int64_t now_ns);
   void WatchInFlight();
-  ClientLimit CheckProgress(int64_t now_ms);
-  void ReserveUnsent();
   size_t UnsentBytes() const;
-  connection::OutputLimit OutputLimitOfClass() const;
   bool OverOutputLimit(int64_t now_ms);
   void CloseOver(ClientLimit exceeded);
 
@@ -113,6 +107,7 @@ class Session final : public net::Connection::Handler,
 
   BatchTracer tracer_;
   BatchParser parser_;
+  ClientBuffers buffers_;
   bool in_flight_ = false;  // The batch is paused, or not IDLE (batch.h).
   bool paused_ = false;     // CLIENT PAUSE has paused the batch.
   LoopState::WaitPosition pause_position_;
@@ -120,13 +115,6 @@ class Session final : public net::Connection::Handler,
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
-  int64_t over_soft_since_ms_ = 0;
-  // When the session began waiting for the client to read its replies, or 0 if it is not waiting.
-  int64_t unread_since_ns_ = 0;
-  size_t read_ahead_ = 0;        // The session's share of Backpressure::read_ahead.
-  int64_t progress_ms_ = 0;      // When CheckProgress last saw progress.
-  uint64_t progress_bytes_ = 0;  // The bytes received and sent until then.
-  memory::Reservation unsent_memory_{memory::Use::kReplies};
   size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.
   int64_t reply_peak_since_ms_ = 0;
 };
