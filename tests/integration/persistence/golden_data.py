@@ -100,6 +100,7 @@ def shared_state():
     """Yields the users, functions, scripts and settings."""
     yield ("ACL", "SETUSER", "app", "on", ">secret", "~string:*", "&news", "+@read", "-strlen", "(~hash:* +hset)")
     yield ("ACL", "SETUSER", "retired", "off", ">old")
+    yield ("ACL", "SETUSER", "batch", "on", ">job", "~*", "+@all", "priority=low")
     yield ("FUNCTION", "LOAD", LIBRARY)
     yield ("SCRIPT", "LOAD", SCRIPT)
     yield ("CONFIG", "SET", "hash-max-listpack-entries", 99)
