@@ -363,6 +363,7 @@ bool ReadPath::MayExpire(const Batch& batch, const Request& request,
 }
 
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
+  if (const std::optional<Step> refusal = admission_->AdmitToLog(batch)) return *refusal;
   request.expiry_proposed = true;
   if (dispatcher_->paused()) {
     // Keys must not be deleted during CLIENT PAUSE. Instead, log an entry that only advances the

@@ -13,6 +13,7 @@
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
+#include "request/admission.h"
 #include "request/batch.h"
 #include "request/command_recorder.h"
 #include "request/dispatcher.h"
@@ -30,11 +31,13 @@ class ReadPath {
 
   // The collaborators must outlive every call.
   ReadPath(keyspace::Keyspace* keyspace, raft::Node* node, commands::ServerView* server,
-           const Dispatcher* dispatcher, pubsub::KeyspaceEvents* events, CommandRecorder* recorder)
+           const Dispatcher* dispatcher, const Admission* admission, pubsub::KeyspaceEvents* events,
+           CommandRecorder* recorder)
       : keyspace_(keyspace),
         node_(node),
         server_(server),
         dispatcher_(dispatcher),
+        admission_(admission),
         events_(events),
         recorder_(recorder) {}
 
@@ -113,6 +116,7 @@ class ReadPath {
   raft::Node* const node_;
   commands::ServerView* const server_;
   const Dispatcher* const dispatcher_;
+  const Admission* const admission_;
   pubsub::KeyspaceEvents* const events_;
   CommandRecorder* const recorder_;
   std::atomic<uint32_t> access_s_{0};

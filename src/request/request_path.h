@@ -66,7 +66,7 @@ struct RequestPath {
         authorizer(&node, &keyspace, in.users, &gate, &recorder),
         admission(&node, &authorizer, &gate, &keyspace, in.cluster_enabled ? &redirect : nullptr,
                   &breaker, &memory, &recorder),
-        reads(&keyspace, &node, in.server, &dispatcher, in.events, &recorder),
+        reads(&keyspace, &node, in.server, &dispatcher, &admission, in.events, &recorder),
         access(&keyspace, &node, &reads),
         fetcher(&keyspace, &node),
         scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),

@@ -331,6 +331,21 @@ def test_the_first_stalled_sync_delays_only_writes(start_node):
     ok(writer.read())
 
 
+def test_an_open_log_circuit_refuses_reads_that_must_delete_an_expired_key(start_node):
+    node = start_node(FAULTS)
+    client = node.client()
+    ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    assert client.pipeline([("SET", "k", 1), ("SET", "session", 1, "PX", 1500)]) == ["OK", "OK"]
+    fault = client.command("FAULT.INJECT", "slow-disk", 60_000)
+    node.client().send(encode("SET", "other", 1))
+    wait_until("the circuit is open", lambda: states(client)[1] == "open")
+    for command in [("GET", "session"), ("WATCH", "session"), ("EVAL_RO", "return redis.call('GET', 'session')", 0)]:
+        assert refused(client.command(*command), "normal"), command
+    assert client.command("GET", "k") == b"1"
+    assert client.command("FAULT.CLEAR", fault) == 1
+    wait_until("the key is gone", lambda: client.command("GET", "session") is None)
+
+
 def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster):
     cluster = start_cluster(REAL_FAULTS | {"raft.leader-wait-ms": 2000})
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
