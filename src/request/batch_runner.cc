@@ -689,6 +689,7 @@ void BatchRunner::Complete(Batch& batch) {
 bool BatchRunner::MayReplicate(const Batch& batch) const {
   if (batch.requests.empty()) return false;
   const Request& request = batch.requests[batch.pass.next];
+  if (request.is_exec() && !batch.session().multi.can_exec()) return false;
   return request.command != nullptr &&
          MayReplicate(*request.command, batch.ArgsOf(request), batch.session().multi.queue);
 }

@@ -298,6 +298,14 @@ def test_a_pause_holds_the_rest_of_a_pipeline(server, run):
     assert server.command("GET", "key") == b"1"
 
 
+def test_a_pause_does_not_hold_the_exec_of_an_aborted_transaction(server):
+    client = server.client()
+    assert client.pipeline([("MULTI",), ("SET", "key", 1), ("NOSUCH",)])[1] == "QUEUED"
+    ok(server.command("CLIENT", "PAUSE", 600_000, "WRITE"))
+    assert client.command("EXEC").startswith("EXECABORT")
+    ok(server.command("CLIENT", "UNPAUSE"))
+
+
 def test_a_pause_answers_the_reads_before_a_write(server):
     ok(server.command("CLIENT", "PAUSE", 600_000, "WRITE"))
     client = server.client()
