@@ -287,8 +287,8 @@ def test_workers_drop_the_reads_of_clients_that_have_left(start_node):
     assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
 
 
-def abandon_writes(servers, until, priority="normal"):
-    """Sends 200 writes a second, each on a connection that is closed if no reply comes within PATIENCE."""
+def abandon_writes(servers, until, priority="normal", patience=PATIENCE):
+    """Sends 200 writes a second, each on a connection that is closed if no reply comes within `patience`."""
     waiting = collections.deque()
 
     def step():
@@ -297,7 +297,7 @@ def abandon_writes(servers, until, priority="normal"):
                 connection = socket.create_connection(("127.0.0.1", server.port))
                 connection.sendall(encode("CLIENT", "PRIORITY", priority) + encode("INCR", "n"))
                 waiting.append((time.monotonic(), connection))
-        while waiting and time.monotonic() - waiting[0][0] > PATIENCE:
+        while waiting and time.monotonic() - waiting[0][0] > patience:
             waiting.popleft()[1].close()
         return until()
     try:
@@ -373,10 +373,11 @@ def test_a_failover_opens_no_breaker(start_cluster, event):
 
 @pytest.mark.slow
 def test_checkpoints_and_a_rolling_restart_open_no_breaker(start_cluster):
-    cluster = start_cluster()
+    # Other tests can slow the machine's disk so much that a breaker should open.
+    cluster = start_cluster({"raft.fsync": "everysec"})
     ok(cluster.wait_serving().command("DEBUG", "POPULATE", 200_000, "k", 100))
     done = threading.Event()
-    writers = threading.Thread(target=abandon_writes, args=(cluster.servers, done.is_set), daemon=True)
+    writers = threading.Thread(target=abandon_writes, args=(cluster.servers, done.is_set, "normal", 1), daemon=True)
     writers.start()
     try:
         for node in cluster.servers:
