@@ -202,11 +202,13 @@ void PoolAutoscaler::AddStats(metrics::Report& out) const {
 }
 
 void PoolAutoscaler::Run() {
-  while (thread_.Sleep(thread_.Idle() ? 1000ms : options().scaler.interval_ms * 1ms)) {
+  for (bool idle = false; thread_.Sleep(idle ? 1000ms : options().scaler.interval_ms * 1ms);
+       idle = thread_.Idle()) {
     scheduler::ScalerDecision decision;
     {
       MutexLock lock(mu_);
       seen_ = Observe();
+      if (idle) scaler_.NoteIdleUntil(seen_.now_ms);
       if (seen_.storage_queued > 0 || seen_.storage_busy_percent > 0 ||
           seen_.storage_threads > options_.scaler.storage.min ||
           sources_.loops->alive() > options_.scaler.network.min)

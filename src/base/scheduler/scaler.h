@@ -83,6 +83,7 @@ class PoolScaler {
   int Evaluate(const PoolInput& in);
   // True while the pool has grown and the effect has not been evaluated yet.
   bool evaluating() const { return evaluating_; }
+  void NoteCalm(int64_t now_ms) { calm_at_ms_ = now_ms; }  // See Scaler::NoteIdleUntil.
   bool WantsToGrow(const PoolInput& in) const;
   int64_t cooldown_until_ms() const { return cooldown_until_ms_; }
   // The last kHistory resizes, oldest first.
@@ -189,6 +190,11 @@ class Scaler {
   explicit Scaler(const ScalerOptions& options);
 
   ScalerDecision Evaluate(const Observation& o);
+  // Notes that there was no load since the last evaluation, so that it counts in no reaction time.
+  void NoteIdleUntil(int64_t now_ms) {
+    network_.NoteCalm(now_ms);
+    storage_.NoteCalm(now_ms);
+  }
 
   const PoolScaler& network() const { return network_; }
   const PoolScaler& storage() const { return storage_; }

@@ -330,6 +330,18 @@ TEST(ScalerTrace, RequiresGainInProportionToGrowth) {
   EXPECT_EQ(threads_with_ceiling(55'000), 6) << "10 % is enough for a sixth";
 }
 
+TEST(ScalerTrace, IdleTimeIsNoPartOfReactionTime) {
+  const ScalerOptions options = TestScalerOptions();
+  Scaler scaler(options);
+  Observation o = Calm();
+  scaler.Evaluate(o);
+  o.now_ms += 1000;
+  scaler.NoteIdleUntil(o.now_ms);
+  o.network_queued = 1000;
+  for (; scaler.network().history().empty(); o.now_ms += options.interval_ms) scaler.Evaluate(o);
+  EXPECT_LE(scaler.network().history().front().reaction_ms, 100);
+}
+
 // Splitting the same work over two loops makes each one less busy, which must not count as a gain.
 TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   ScalerOptions options = TestScalerOptions();
