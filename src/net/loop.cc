@@ -441,6 +441,8 @@ bool Loop::ReadNext(scheduler::Priority priority) {
   return true;
 }
 
+void Loop::FlushOutput() { impl_->FlushOutput(); }
+
 void Loop::AddTimer(int64_t period_ms, std::function<void()> fn) {
   if (!impl_->unusable.ok()) return;
   Impl::Timer& timer = impl_->timers.emplace_back();

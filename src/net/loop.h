@@ -121,6 +121,9 @@ class Loop {
   scheduler::PrioritySet waiting_priorities() const;
   // Reads from the connection of this priority that has waited longest. Returns false if none does.
   bool ReadNext(scheduler::Priority priority);
+  // Writes the output so far, which would otherwise wait for the end-of-iteration hook. Only that
+  // hook may call this.
+  void FlushOutput();
   // Calls fn every period_ms until the loop stops.
   void AddTimer(int64_t period_ms, std::function<void()> fn);
   // Starts an iteration when the monotonic clock reaches `at_ns`. Does nothing if an earlier

@@ -69,8 +69,10 @@ bool LoopDriver::RunTurn(net::Loop& loop) {
   const Priority sliced_from = dispatcher_->sliced_from(loop.woke_ns());
   if (loop.woke_ns() != 0) loop.SliceFrom(sliced_from);
   state.upcoming_keys().Prefetch(engine_->keyspace());
-  if (scheduler::Task* const task = channel.TryPop(Priority::kCritical))
+  if (scheduler::Task* const task = channel.TryPop(Priority::kCritical)) {
     state.DeferReturnsDuring([task] { task->Run(); });
+    loop.FlushOutput();  // The replies to applied writes must not wait for a lower priority's turn.
+  }
 
   const auto waiting = [&] { return channel.waiting() | loop.waiting_priorities(); };
   if (const scheduler::PrioritySet clients = waiting() & ~SetOf(Priority::kCritical);
