@@ -27,6 +27,13 @@ TEST(ClusterLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
     Propose(group.node(leader), write);
     WaitUntil([&] { return write.applied.load(); }, "a write");
   }
+  WaitUntil(
+      [&] {
+        const NodeStatus status = group.node(leader).GetStatus();
+        return std::ranges::all_of(
+            status.peers, [&](const auto& peer) { return peer.match == status.last_index; });
+      },
+      "no follower holds back the compaction");
   group.host(leader).wanted_log_end = 7;
   ASSERT_TRUE(group.node(leader).applier().WaitCheckpoint().ok());
   const auto first_index = [&] { return group.node(leader).GetStatus().first_index; };

@@ -146,17 +146,15 @@ TEST_F(NodeReadsTest, SingleVoterWithLearnerReadsCommittedState) {
     membership.voters = {1};
     if (learner) membership.learners = {2};
     ASSERT_TRUE(log_.SetMembership(membership).ok());
-    served_ = true;
     const auto node = StartNode(&machine_);
     WaitUntil([&] { return node->ReadAllowed(); }, "it reads by itself");
-    served_ = false;
+    log_.HoldReads(true);  // No thread can apply the write, because it must be read back first.
     Write write("w");
     const LogIndex before = node->GetStatus().commit_index;
     Propose(*node, write);
     WaitUntil([&] { return node->GetStatus().commit_index > before; }, "the write is committed");
     EXPECT_EQ(node->ReadAllowed(), !learner);
-    served_ = true;
-    node->ApplyCommitted(MayBlock::kYes);
+    log_.HoldReads(false);
     WaitUntil([&] { return write.answers == 1 && node->ReadAllowed(); }, "it is applied");
     node->Stop();
   }
