@@ -40,33 +40,27 @@ void SharedMutex::LockSlow() {
       Pause();
       continue;
     }
-    const uint32_t waiting = state | kWriterWaits | kSleepers;
-    if (state == waiting || state_.compare_exchange_weak(state, waiting, std::memory_order_relaxed,
-                                                         std::memory_order_relaxed)) {
-      state_.wait(waiting, std::memory_order_relaxed);
-    }
+    Sleep(state, kWriterWaits);
   }
 }
 
 void SharedMutex::LockSharedSlow() {
+  bool has_slept = false;
   for (int spins = 0;; ++spins) {
     uint32_t state = state_.load(std::memory_order_relaxed);
-    if ((state & (kWriter | kWriterWaits)) == 0) {
-      if (state_.compare_exchange_weak(state, state + 1, std::memory_order_acquire,
-                                       std::memory_order_relaxed)) {
-        return;
-      }
-      continue;
-    }
-    if (spins < kSpins) {
+    if ((state & (kWriter | kWriterWaits)) == 0 || (has_slept && (state & kWriter) != 0)) {
+      if (state_.compare_exchange_weak(state, state + 1, std::memory_order_relaxed)) break;
+    } else if (spins < kSpins) {
       Pause();
-      continue;
+    } else {
+      has_slept = Sleep(state, 0);
     }
-    const uint32_t waiting = state | kSleepers;
-    if (state == waiting || state_.compare_exchange_weak(state, waiting, std::memory_order_relaxed,
-                                                         std::memory_order_relaxed)) {
-      state_.wait(waiting, std::memory_order_relaxed);
-    }
+  }
+  // We are counted, so no further writer can lock. The present one may still have to unlock.
+  for (;;) {
+    const uint32_t state = state_.load(std::memory_order_acquire);
+    if ((state & kWriter) == 0) return;
+    Sleep(state, 0);
   }
 }
 
@@ -95,6 +89,16 @@ bool SharedMutex::TryLockSharedSlow() {
     Pause();
   }
   return false;
+}
+
+bool SharedMutex::Sleep(uint32_t state, uint32_t flags) {
+  const uint32_t waiting = state | flags | kSleepers;
+  if (state != waiting &&
+      !state_.compare_exchange_weak(state, waiting, std::memory_order_relaxed)) {
+    return false;
+  }
+  state_.wait(waiting, std::memory_order_relaxed);
+  return true;
 }
 
 void SharedMutex::WakeSleepers() {

@@ -38,9 +38,13 @@ class KIWI_CAPABILITY("mutex") Mutex {
   std::mutex mu_;
 };
 
-// A reader-writer lock in four bytes. Not recursive. A waiting writer blocks new readers, so it
-// cannot starve. Without contention, locking and unlocking are one atomic operation each, about a
-// third of the cost of std::shared_mutex. Waiters sleep on a futex (std::atomic::wait).
+// A reader-writer lock in four bytes. Not recursive. Without contention, locking and unlocking are
+// one atomic operation each, about a third of the cost of std::shared_mutex. Waiters sleep on a
+// futex (std::atomic::wait).
+//
+// Neither side starves the other. A waiting writer blocks new readers. A writer that locks again at
+// once may overtake a sleeping reader, which spares it the reader's wake-up; but a reader that
+// wakes in vain is handed the lock when the writer unlocks.
 //
 // The Try methods never sleep, and give up after spinning for about a microsecond. TryLockShared is
 // meant for very short reads. It may overtake a waiting writer, but only while other readers hold
@@ -65,7 +69,9 @@ class KIWI_CAPABILITY("shared_mutex") SharedMutex {
            TryLockSlow();
   }
   void Unlock() KIWI_RELEASE() KIWI_NO_THREAD_SAFETY_ANALYSIS {
-    if ((state_.exchange(0, std::memory_order_release) & kSleepers) != 0) state_.notify_all();
+    if ((state_.fetch_and(kReaders, std::memory_order_release) & kSleepers) != 0) {
+      state_.notify_all();
+    }
   }
   void LockShared() KIWI_ACQUIRE_SHARED() KIWI_NO_THREAD_SAFETY_ANALYSIS {
     uint32_t state = state_.load(std::memory_order_relaxed);
@@ -91,12 +97,15 @@ class KIWI_CAPABILITY("shared_mutex") SharedMutex {
   static constexpr uint32_t kWriter = 1u << 31;
   static constexpr uint32_t kWriterWaits = 1u << 30;
   static constexpr uint32_t kSleepers = 1u << 29;  // A thread may be asleep on state_.
+  // Counts the readers that hold the lock or, with kWriter, those that it will be handed to.
   static constexpr uint32_t kReaders = kSleepers - 1;
 
   void LockSlow();
   void LockSharedSlow();
   bool TryLockSlow();
   bool TryLockSharedSlow();
+  // Adds `flags` and kSleepers to `state`, and sleeps. Returns false at once if `state` is stale.
+  bool Sleep(uint32_t state, uint32_t flags);
   void WakeSleepers();
 
   std::atomic<uint32_t> state_{0};

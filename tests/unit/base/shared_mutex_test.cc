@@ -1,6 +1,7 @@
 #include <gtest/gtest.h>
 
 #include <atomic>
+#include <chrono>
 #include <thread>
 #include <vector>
 
@@ -68,6 +69,31 @@ TEST(SharedMutex, OverlappingReadersDoNotStarveWriter) {
   }
   stop = true;
   for (std::thread& reader : readers) reader.join();
+}
+
+// Like an applier with a backlog of slow scripts, the writer locks again before the reader wakes.
+TEST(SharedMutex, RelockingWriterDoesNotStarveReader) {
+  constexpr int kReads = 20;
+  constexpr int kWritesMax = 50 * kReads;
+  SharedMutex mu;
+  std::atomic<bool> has_read{false};
+  mu.Lock();
+  std::thread reader([&] {
+    for (int i = 0; i < kReads; ++i) {
+      mu.LockShared();
+      mu.UnlockShared();
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));  // The writer locks meanwhile.
+    }
+    has_read = true;
+  });
+  for (int writes = 0; writes < kWritesMax && !has_read; ++writes) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+    mu.Unlock();
+    mu.Lock();
+  }
+  EXPECT_TRUE(has_read);
+  mu.Unlock();
+  reader.join();
 }
 
 // Clang's analysis cannot follow a thread that locks the mutex twice.

@@ -4,7 +4,6 @@
 #include <gtest/gtest.h>
 
 #include <atomic>
-#include <chrono>
 #include <memory>
 #include <string>
 #include <thread>
@@ -268,11 +267,7 @@ TEST(BodyCursorThreads, SeesSnapshotDuringConcurrentWrites) {
   write(1);
   std::atomic<bool> stop{false};
   std::thread applier([&] {
-    for (uint64_t index = 2; !stop; ++index) {
-      write(index);
-      // A writer that locks again at once keeps a sleeping reader out for as long as it likes.
-      std::this_thread::sleep_for(std::chrono::microseconds(200));
-    }
+    for (uint64_t index = 2; !stop; ++index) write(index);
   });
   std::vector<std::thread> readers;
   for (int r = 0; r < 2; ++r) {
