@@ -65,11 +65,13 @@ std::vector<std::string> MaskPasswords(std::vector<std::string> args) {
   for (std::string& arg : args) {
     const size_t equals = arg.find('=');
     const std::string name = arg.substr(0, equals);
-    const bool secret = name == "--password" || name == "--key-command";
+    const bool secret = name == "-a" || name == "--password" || name == "--key-command";
     const size_t scheme_end = arg.find("://");
     const size_t at = arg.rfind('@');
     if (follows_option) {
       arg = kMaskedArgument;
+    } else if (arg.starts_with("-a") && arg != "-a") {  // The value may follow without a space.
+      arg.replace(2, arg.size(), kMaskedArgument);
     } else if (secret && equals != std::string::npos) {
       arg.replace(equals + 1, arg.size(), kMaskedArgument);
     } else if (at != std::string::npos && scheme_end < at) {

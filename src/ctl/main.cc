@@ -671,7 +671,7 @@ class CommandLine {
     app_.add_option("--user", connection_.connect.user, "Log in as this ACL user")
         ->option_text("NAME")
         ->take_last();
-    app_.add_option("--password", password_,
+    app_.add_option("-a,--password", password_,
                     "Prefer --password-file, or set KIWI_CTL_PASSWORD or REDISCLI_AUTH")
         ->option_text("PASSWORD")
         ->take_last();

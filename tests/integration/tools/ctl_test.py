@@ -161,6 +161,8 @@ def test_a_local_cluster_starts_with_a_password(tmp_path):
     """kiwi-ctl takes the password from the servers' arguments."""
     with LocalCluster(tmp_path, "--requirepass", "secret") as cluster:
         assert cluster.say(0, "GET", "a").startswith("NOAUTH")
+        status = ctl("--node", f"127.0.0.1:{cluster.ports[0]}", "-a", "secret", "status")
+        assert status.returncode == 0, status
 
 
 def test_invalid_arguments_fail():
