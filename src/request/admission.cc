@@ -445,7 +445,7 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   }
 
   // Check that the node can do the work now.
-  if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
+  if (batch.NeedsMemory(request) && memory_->RefusesGrowth()) {
     // Do not reject yet if the pass has pending writes: applying them may free memory.
     if (batch.has_pending_writes()) return Step::kEndPass;
     return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));

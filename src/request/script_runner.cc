@@ -88,7 +88,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   }
   // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
   // turns out to write.
-  const bool full = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
+  const bool full = may_write && memory_->RefusesGrowth();
   if (const std::optional<Step> step = AdmitFlags(batch, request, target, full)) return *step;
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target, full)) return *step;
   target.program->habits->writes.store(true, std::memory_order_relaxed);
@@ -145,11 +145,12 @@ std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
 }
 
 std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
-  if (admission_->WriteError(batch.session(), request).empty() ||
-      !DeclaresWrites(commands::FindScript(batch.ArgsOf(request), keyspace_->scripts()))) {
-    return std::nullopt;
-  }
-  return admission_->AdmitWrite(batch, request);
+  const bool full = memory_->RefusesGrowth();
+  if (!full && admission_->WriteError(batch.session(), request).empty()) return std::nullopt;
+  const ScriptTarget target = commands::FindScript(batch.ArgsOf(request), keyspace_->scripts());
+  if (!DeclaresWrites(target)) return std::nullopt;
+  if (full && batch.has_pending_writes()) return Step::kEndPass;  // They may free memory.
+  return AdmitFlags(batch, request, target, full);
 }
 
 // Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go

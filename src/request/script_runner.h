@@ -51,8 +51,8 @@ class ScriptRunner {
   // lock.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
                   const keyspace::AccessContext& access, resp::ReplyWriter& reply);
-  // Rejects a script call inside MULTI if the script declares that it writes and this node is
-  // refusing writes. Otherwise returns nullopt.
+  // Rejects a script call inside MULTI if the script declares that it writes, and this node is
+  // refusing writes or is out of memory. Otherwise returns nullopt.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Computes the logged form of the scripts that `exec` will run. The caller
   // must first try to reserve the transaction's memory, and passes whether that has failed. Returns

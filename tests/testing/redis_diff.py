@@ -109,13 +109,14 @@ def without_count(value):
 
 
 def without_times(reply, before=None):
-    """Normalizes a stream's description: delivery times differ, and Kiwi has no radix tree nodes to count."""
+    """Normalizes a stream's description: delivery times differ, and Kiwi has no radix tree."""
     if isinstance(reply, dict):
         reply = [part for pair in reply["map"] for part in pair]
     if isinstance(reply, list):
         return [without_times(part, reply[i - 1] if i else None) for i, part in enumerate(reply)]
     is_time = isinstance(reply, int) and reply > 10**12
-    return "any" if is_time or before in (b"idle", b"inactive", b"active-time", b"radix-tree-nodes") else reply
+    varies = before in (b"idle", b"inactive", b"active-time", b"radix-tree-keys", b"radix-tree-nodes")
+    return "any" if is_time or varies else reply
 
 
 def without_lag(reply, before=None):

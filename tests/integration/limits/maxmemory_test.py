@@ -63,6 +63,15 @@ def test_the_limit_holds_for_a_transaction(start_node):
     assert made == ["OK", 1], made
 
 
+def test_a_full_node_does_not_queue_a_script_that_declares_writes(start_node):
+    client = start_node().client()
+    ok(client.command("SET", "k", "v"))
+    ok(client.command("CONFIG", "SET", "maxmemory", 1))
+    for shebang, expected in (("#!lua", "OOM"), ("#!lua flags=allow-oom", "QUEUED"), ("", "QUEUED")):
+        _, queued, _ = client.pipeline([("MULTI",), ("EVAL", f"{shebang}\nreturn 1", 0), ("DISCARD",)])
+        assert queued.startswith(expected), (shebang, queued)
+
+
 def fill_from_all(servers):
     """Many clients at once; returns how many were refused."""
     counts = []

@@ -62,6 +62,7 @@ def test_kiwi_ctl_hides_its_passwords():
         silent.settimeout(60)
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         command = ctl_command("--node", address, "--password", f"{SECRET}1", f"--password={SECRET}2",
+                              "-a", f"{SECRET}5", f"-a{SECRET}6",
                               "import", f"redis://anna:{SECRET}3@{address}")
         with subprocess.Popen(command, env=os.environ | {"REDISCLI_AUTH": f"{SECRET}4"}) as tool:
             try:
