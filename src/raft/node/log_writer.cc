@@ -130,7 +130,10 @@ Status LogWriter::SyncWritten() {
   syncs_.fetch_add(1, std::memory_order_relaxed);
   const int64_t start_ns = clock_->MonotonicNs();
   mark_.SyncBegins();
+  // In a cluster, writes wait for this sync. A write that gets past it resets its age.
+  sync_since_ns_.store(start_ns, std::memory_order_relaxed);
   const Status synced = log_->Sync();
+  sync_since_ns_.store(0, std::memory_order_relaxed);
   if (synced.ok()) mark_.SyncDone();
   slowest_ns_.Note(clock_->MonotonicNs() - start_ns);
   return synced;

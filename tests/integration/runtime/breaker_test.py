@@ -346,12 +346,15 @@ def test_an_open_log_circuit_refuses_reads_that_must_delete_an_expired_key(start
     wait_until("the key is gone", lambda: client.command("GET", "session") is None)
 
 
-def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster):
-    cluster = start_cluster(REAL_FAULTS | {"raft.leader-wait-ms": 2000})
+@pytest.mark.parametrize("fsync", ["always", "everysec"])
+def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster, fsync):
+    cluster = start_cluster(REAL_FAULTS | {"raft.leader-wait-ms": 2000, "raft.fsync": fsync})
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
     # A node that is catching up would let the read wait for longer than the fault lasts.
     operator = follower.client()
     operator.command("FAULT.INJECT", "slow-disk", 30_000)
+    ok(leader.command("SET", "k", 0))
+    wait_condition(follower, "disk-stalled")
     ok(leader.command("SET", "k", 1))
     assert str(follower.command("GET", "k")).startswith("LOADING")
     operator.command("FAULT.CLEAR")
