@@ -138,7 +138,7 @@ def main():
         if rows[step][0] == "INTERRUPTED":
             break
 
-    print("", *(f"{step:24}{result:12}{rest}" for step, (result, rest) in rows.items()), sep="\n")
+    print("", *(f"{step:30}{result:12}{rest}" for step, (result, rest) in rows.items()), sep="\n")
     for step, (variable, data) in TABLE.get("optional", {}).items():
         if step in rows and not os.environ.get(variable):
             print(f"{step} left out {data}; {variable}=FOLDER adds them.")
