@@ -269,7 +269,7 @@ def test_a_full_disk_raises_tier_failed_until_it_has_room(tmp_path):
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("layout", slow_except("shared", ["shared", "leveldb", "own", "cache"]))
 def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layout):
-    disk = SmallDisk(100)
+    disk = SmallDisk(160 if layout == "leveldb" else 100)  # LevelDB needs room for compactions after the restart.
     node = SmallDiskServer(disk, TIERED | REPORT_UNKNOWN | {
         "shared": {},
         "leveldb": {"storage.backend": "leveldb"},

@@ -50,6 +50,7 @@ KINDS = {
     "migration-stuck": (DEGRADED, READY),
     "no-quorum": (UNAVAILABLE, UNREADY),
     "not-voting": (DEGRADED, UNREADY),
+    "overloaded": (DEGRADED, READY),
     "paused": (DEGRADED, READY),
     "read-only": (DEGRADED, READY),
     "reads-stalled": (UNAVAILABLE, UNREADY),
@@ -85,7 +86,6 @@ ELSEWHERE = {
     "needs-recovery": "cluster/identity_test.py",
     "no-lease": "cluster/progress_test.py",
     "not-voting": "persistence/repair_test.py",
-    "overloaded": "runtime/breaker_test.py",
     "recovered-after-power-cut": "persistence/crashed_machines_test.py",
     "recovering": "shards/recovery_job_test.py",
     "repairing": "persistence/repair_test.py",
@@ -531,6 +531,7 @@ def test_writes_that_stall_without_a_known_cause_are_reported(cluster):
         ok(node.command("FAULT.INJECT", "slow-disk", 20_000))
     assert "no majority of the members has stored a write" in shown(leader, "writes-stalled")["message"]
     shown(followers[0], "disk-stalled")
+    shown(followers[0], "overloaded")
     Prober.current.await_verdict()
     for node in followers:
         ok(node.command("FAULT.CLEAR"))
@@ -539,7 +540,10 @@ def test_writes_that_stall_without_a_known_cause_are_reported(cluster):
 
 
 @pytest.mark.slow
-def test_a_member_that_lags_is_degraded(cluster):
+def test_a_member_that_lags_is_degraded(start_cluster):
+    """With the default wait, the member would refuse reads while its disk stalls, and so be unavailable."""
+    cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 15_000}, metrics=True)
+    await_healthy(*cluster.servers)
     leader, (node, _) = cluster.leader(), cluster.followers()
     ok(node.command("FAULT.INJECT", "slow-disk", 5500))
     with repeating(lambda: ok(leader.command("INCR", "n")) and time.sleep(0.05)):

@@ -335,7 +335,7 @@ def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     # The shard cannot serve before its witness is back.
     try_recover([two], "--timeout", 3, "--yes", "--shard", 2, "--lost", 1)
     wait_until("it has recovered", lambda: two.status().get("generation") == 2 and two.leads())
-    assert "cannot confirm this password" in error_of(two.command("AUTH", "leaver", "secret"))
+    assert error_of(two.command("AUTH", "leaver", "secret")).startswith("LOADING")
     one.start(wait=False)
     wait_until("it gets the function", lambda: two.ask("FCALL", "f", 0) == 1)
     assert error_of(two.command("AUTH", "leaver", "secret")).startswith("WRONGPASS")

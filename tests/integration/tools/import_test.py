@@ -129,7 +129,7 @@ def test_import_errors_name_their_cause(start_node, reference):
     path.write_bytes(data[:-20])
     assert f"at byte {len(data) - 20}: the file ends too early" in refused(path)
     path.write_bytes(data.replace(b"\0\x01a", b"\x63\x01a"))
-    assert "unknown type 99 of a value" in refused(path)
+    assert "unknown type or opcode 99" in refused(path)
     path.write_bytes(data.replace(b"\xfe\x02", b"\xfe\x05"))
     assert "the checksum is wrong" in refused(path)
     path.write_bytes(data[:-8].replace(b"\xfe\x02", b"\xfe\x05") + bytes(8))
