@@ -23,9 +23,9 @@ OPTIONS = {"maxmemory": "256mb", "client-output-buffer-limit": "normal 256mb 0 0
 ANSWER_SECONDS = 30  # The quiet client must always get its reply within this time.
 ROUNDS_TO_WARM = 2  # These allocate memory that later rounds reuse.
 GROWTH_MAX = 64 << 20
-# These commands stop the server, end the request-reply exchange, or change the measurements.
+# These commands stop the server or its writes, end the request-reply exchange, or change the measurements.
 LEFT_OUT = re.compile(r"^(shutdown|debug|monitor|config\|(set|rewrite|resetstat)|client\|(pause|kill|reply)|"
-                      r"raft\..*|fault\..*|save|quit|.*subscribe)\b")
+                      r"import\|begin|raft\..*|fault\..*|save|quit|.*subscribe)\b")
 EXTREMES = [b"", b"0", b"-1", b"1", b"536870911", b"536870912", b"4294967296", b"9223372036854775807",
             b"-9223372036854775808", b"9223372036854775808", b"1e400", b"nan", b"-inf", b"0.1", b"*", b"*a*a*a*b", b"[",
             b"\\", b"\x00\r\n$-1\r\n", b"\xff" * 300, b"x" * 100_000, b"EX", b"PX", b"KEEPTTL", b"GET", b"COUNT",
