@@ -121,7 +121,7 @@ def test_the_workers_of_a_surviving_node_notice_no_change_of_the_leader(start_cl
 
 @pytest.mark.parametrize("how", ["transfer", "kill"])
 def test_the_workers_continue_behind_a_load_balancer(start_cluster, tmp_path, pytestconfig, how):
-    """A handover must not show. After crashes, no job may run twice, but one may be lost with its connection."""
+    """A handover must not show. A crash may lose a job with its connection, or Celery's acknowledgement of one."""
     cluster = start_cluster(OPTIONS, metrics=True)
 
     def failovers():
@@ -136,8 +136,10 @@ def test_the_workers_continue_behind_a_load_balancer(start_cluster, tmp_path, py
     with LoadBalancer(cluster.servers) as balancer:
         results = run_queues(tmp_path, "plain", [balancer.port], failovers(), **create_app_user(cluster.leader()))
     for name, counts in results.items():
-        zeros = ("lost", "repeated", "exits", "errors") if how == "transfer" else ("repeated",)
-        assert not any(counts[count] for count in zeros), (name, counts)
+        unacknowledged = (tmp_path / f"{name}.log").read_text().count("Couldn't ack")  # Celery queues these again.
+        assert counts["repeated"] <= unacknowledged, (name, counts)
+        if how == "transfer":
+            assert not any(counts[count] for count in ("lost", "repeated", "exits", "errors")), (name, counts)
 
 
 def test_the_workers_survive_an_open_circuit_breaker(start_node, tmp_path):
