@@ -9,6 +9,7 @@
 #include "raft/log/log_record.h"
 #include "raft/log/log_storage.h"
 #include "raft/log/open_log.h"
+#include "raft/log/segment_log.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/factory.h"
 #include "testing/damage.h"
@@ -99,6 +100,10 @@ TEST_P(LogDamage, DetectsAnyDamagedFile) {
     }
     first = log->FirstIndex();
     last = log->LastIndex();
+    // No spare file may be renamed during the copy.
+    if (log->EngineName() == kSegmentsEngine) {
+      ASSERT_TRUE(log->ReleaseSpace().ok());
+    }
     kiwi::testing::CopyDirectory(dir_.Child("log"), pristine);
   }
   ASSERT_TRUE(Check(pristine, first, last).ok());

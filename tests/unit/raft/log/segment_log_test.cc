@@ -291,6 +291,7 @@ TEST_F(SegmentLogTest, ReusesCompactedSegments) {
   uint64_t bytes = 0;
   for (LogIndex i = 1; i <= 1000; ++i) {
     ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 3000)).ok());
+    ASSERT_TRUE(log->ReleaseSpace().ok());  // Waits for the thread that creates spare files.
     if (i % 50 != 0) continue;
     ASSERT_TRUE(log->CreateSnapshot({.index = i, .term = 1}).ok());
     ASSERT_TRUE(log->Compact(i - 3).ok());

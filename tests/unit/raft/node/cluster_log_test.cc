@@ -124,6 +124,7 @@ TEST(ClusterLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
       },
       "a proposer finds the log free and something to write");
   EXPECT_LE(in_a_row, 4) << "the rest is the log thread's";
+  in_a_row = kMost;  // Stopping a node may write its log on this thread too.
   stop = true;
   client.join();
   const auto all_done = [](const std::deque<Write>& all) {

@@ -115,7 +115,7 @@ TEST_F(FailoverTest, LeaderWithHungDiskHandsOver) {
   Propose(cluster.node(follower), second);
   WaitUntil([&] { return second.done(); }, "another node leads");
   EXPECT_TRUE(second.applied);
-  EXPECT_FALSE(cluster.node(leader).is_leader());
+  WaitUntil([&] { return !cluster.node(leader).is_leader(); }, "the old leader hears of it");
   cluster.host(leader).log().hangs = false;
   ExpectApplied("once", 1);
 }

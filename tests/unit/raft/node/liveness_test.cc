@@ -146,8 +146,13 @@ class LoneSyncingNodeTest : public LoneNodeTest {
 // Otherwise two groups of clients would take turns, and each would wait for the other's sync.
 TEST_F(LoneSyncingNodeTest, ClientsThatWriteAgainAtOnceShareSlowSyncs) {
   constexpr size_t kClients = 8;
-  log_.before_write = [] { std::this_thread::sleep_for(std::chrono::milliseconds(10)); };
+  std::atomic<bool> holds{false}, held{false};
+  log_.before_write = [&] {
+    WaitUntil([&] { return !(held = holds.load()); }, "all clients have written");
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  };
   Start();
+  holds = true;
   std::vector<Write*> clients;
   const auto write = [this] {
     Write* const next = &writes_.emplace_back("again");
@@ -156,8 +161,9 @@ TEST_F(LoneSyncingNodeTest, ClientsThatWriteAgainAtOnceShareSlowSyncs) {
     return next;
   };
   clients.push_back(write());
-  WaitUntil([&] { return node_.log_writer().sync_age_ns() != 0; }, "the first one's sync runs");
+  WaitUntil([&] { return held.load(); }, "the first one's sync runs");
   while (clients.size() < kClients) clients.push_back(write());
+  holds = false;
   WaitUntil(
       [&] {
         ApplyIfAsked();

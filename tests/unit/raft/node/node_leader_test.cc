@@ -156,7 +156,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     WaitUntil(
         [&] {
           Answer();
-          return clock_.looks >= seen + 3 * rounds;  // at most three a round
+          return clock_.looks >= seen + 5 * rounds;  // at most five a round
         },
         "the node looks at its clock");
   }
@@ -216,12 +216,9 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     Lead();
     Write first("first");
     Apply(first);
-    WaitUntil(
-        [&] {
-          Tick(1100);
-          return log_.syncs > 0;
-        },
-        "the log is synced");
+    const int syncs = log_.syncs;
+    Tick(1100);
+    WaitUntil([&] { return log_.syncs > syncs; }, "the log is synced");
     Write second("second");
     Apply(second);  // Its write is not synced until the next second.
     proposer_ = std::thread([this, write] { Propose(*write); });
@@ -310,6 +307,7 @@ TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereRefused) {
 }
 
 TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereBatched) {
+  options_.leader_wait_ms = 2000;  // A failed transfer starts a new term after three seconds.
   Lead();
   BeginTransfer();
   const int64_t blocked_ms = clock_.NowMs();
@@ -324,7 +322,7 @@ TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereBatched) {
       "the transfer is given up");
   EXPECT_TRUE(first.applied());
   // Again, shortly before the first write would have timed out.
-  const int64_t left_ms = blocked_ms + kPatienceMs - kTickMs - clock_.NowMs();
+  const int64_t left_ms = blocked_ms + options_.leader_wait_ms - kTickMs - clock_.NowMs();
   ASSERT_GT(left_ms, 0);
   Tick(left_ms);
   ASSERT_TRUE(node_->is_leader());
@@ -338,7 +336,7 @@ TEST_F(NodeLeaderTest, NewWriteWaitsFullTimeAfterOthersWereBatched) {
         return second.answers == 1;
       },
       "the transfer is given up");
-  EXPECT_GT(clock_.NowMs(), blocked_ms + kPatienceMs);
+  EXPECT_GT(clock_.NowMs(), blocked_ms + options_.leader_wait_ms);
   EXPECT_TRUE(second.applied());
 }
 

@@ -308,11 +308,12 @@ TEST_F(SnapshotTransferTest, PrefersSnapshotOfNewerLeader) {
 TEST_F(SnapshotTransferTest, ReelectedLeaderResumesItsStream) {
   auto leader = Node(1);
   auto peer = Node(2);
-  network_.SetHook(
-      [&](Parcel& p) { return p.chunk() && ++chunks_ > 20 ? Fate::kLose : Fate::kDeliver; });
+  network_.SetHook([&](Parcel& p) {
+    offers_ += p.kind == kSnapshotRequestKind && !p.chunk();
+    return p.chunk() && offers_ < 2 && ++chunks_ > 20 ? Fate::kLose : Fate::kDeliver;
+  });
   leader->SendTo(2, 5);
   WaitUntil([&] { return peer->machine.written == 20; }, "a part");
-  network_.SetHook(nullptr);
   leader->SendTo(2, 7);
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "the report of success");
   EXPECT_EQ(peer->machine.written, 64);

@@ -42,8 +42,11 @@ class CallsTest : public ::testing::Test {
   static TransportOptions Unbound() {
     TransportOptions options;
     options.bind.clear();
+    AllowSlowLink(options);
     return options;
   }
+  // A busy machine needs seconds to build a large reply.
+  static void AllowSlowLink(TransportOptions& options) { options.link_timeout_ms = 600'000; }
 
   Echo identity_{"identity"};
   Echo shards_{"shards"};
@@ -80,7 +83,7 @@ TEST_F(CallsTest, FullBulkLaneDropsOnlyLargeReplies) {
     std::vector<Reply> replies;
   };
   Burst burst;
-  TestNode node(2);
+  TestNode node(2, AllowSlowLink);
   node.transport->calls().SetCallee(CallService::kShards, &burst);
   node.Start();
   std::vector<std::future<StatusCode>> codes;

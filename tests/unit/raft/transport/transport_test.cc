@@ -83,7 +83,8 @@ TEST(Transport, HeartbeatsOvertakeLargeAppend) {
   Introduce({&a, &b});
   constexpr uint64_t kBeats = 50;
   constexpr size_t kBytes = size_t{300} << 20;
-  a.transport->Send(Append(1, 2, 1, {Noise(kBytes)}));
+  const Message append = Append(1, 2, 1, {Noise(kBytes)});
+  a.transport->Send(append);
   for (uint64_t i = 1; i <= kBeats; ++i) a.transport->Send(Heartbeat(1, 2, i));
   ASSERT_TRUE(Eventually([&] { return b.recorder.message_count() == kBeats + 1; }));
   const std::vector<Message> got = b.recorder.messages();
@@ -259,7 +260,7 @@ TEST(Transport, FullQueueDropsAndReports) {
   b.Start();
   Introduce({&a, &b});
   // Delay at the sender, so that the queue does not drain meanwhile.
-  const uint64_t rule = a.faults.Inject({1, 2, fault::LinkFaultKind::kDelay, 1.0, 500});
+  const uint64_t rule = a.faults.Inject({1, 2, fault::LinkFaultKind::kDelay, 1.0, 600'000});
   const std::string payload = Noise(100'000);
   for (LogIndex i = 1; i <= 30; ++i) a.transport->Send(Append(1, 2, i, {payload}));
   ASSERT_TRUE(Eventually([&] { return a.recorder.unreachable_count() > 0; }));
@@ -350,7 +351,7 @@ TEST(Transport, FullServiceLaneRefuses) {
   a.Start();
   b.Start();
   Introduce({&a, &b});
-  a.faults.Inject({1, 2, fault::LinkFaultKind::kDelay, 1.0, 300});
+  const uint64_t rule = a.faults.Inject({1, 2, fault::LinkFaultKind::kDelay, 1.0, 600'000});
   const std::string payload = Noise(200'000);
   size_t taken = 0;
   Status status;
@@ -359,6 +360,7 @@ TEST(Transport, FullServiceLaneRefuses) {
   EXPECT_EQ(taken, 5u);
   EXPECT_GT(a.transport->service_unsent(2, kRequest), 900'000u);
   EXPECT_TRUE(a.transport->SendService(2, kChunk, payload).ok());  // a lane of its own
+  a.faults.Clear(rule);
   EXPECT_TRUE(Eventually([&] { return b.recorder.service_count() == taken + 1; }));
 }
 
