@@ -111,16 +111,18 @@ clean: ## remove all build directories
 
 # Runs the Python tests that the argument selects. The first call compiles them once for all workers.
 pytest = $(PYTEST) --collect-only $(1) >/dev/null; $(PYTEST) -q -n $(TEST_JOBS) $(1) $(ARGS)
+# Runs the unit tests that the argument selects. Failed cases are repeated last, because the logs around them are long.
+ctest = $(CTEST) build $(1) || { grep -ah -B6 '^\[  FAILED  \].* ms)' build/Testing/Temporary/LastTest.log; exit 1; }
 ROTATION = --suite=slow,durability --rotation=$(DATE) -m 'not heavy' tests
 
 test: configure-tests ## run a short test of every part of Kiwi, with fixed seeds and without privileges (ARGS go to pytest)
 	@$(NINJA) build smoke_tests
-	@$(CTEST) build -L smoke
+	@$(call ctest,-L smoke)
 	@$(call pytest,-m smoke)
 	@echo 'Kiwi works on this machine. `make test-all` adds the other unit tests, the fuzzers, and all tests of each feature.'
 
 test-all: build ## run all tests outside the long suites (ARGS go to pytest; EXCEPT=smoke leaves out those of `make test`)
-	@$(CTEST) build -LE 'slow|consensus$(if $(EXCEPT),|$(EXCEPT))'
+	@$(call ctest,-LE 'slow|consensus$(if $(EXCEPT),|$(EXCEPT))')
 	@$(call pytest,$(if $(EXCEPT),-m 'not $(EXCEPT)'))
 
 test-rotation: build ## run a tenth of the suites slow and durability, chosen by the date of the last commit (DATE=2027-01-31)
