@@ -72,6 +72,14 @@ def test_a_full_node_does_not_queue_a_script_that_declares_writes(start_node):
         assert queued.startswith(expected), (shebang, queued)
 
 
+def test_a_script_is_queued_if_an_earlier_write_of_its_pipeline_frees_memory(start_node):
+    client = start_node().client()
+    client.command("SETRANGE", "k", VALUE - 1, "x")
+    ok(client.command("CONFIG", "SET", "maxmemory", VALUE // 2))
+    replies = client.pipeline([("DEL", "k"), ("MULTI",), ("EVAL", "#!lua\nreturn 1", 0), ("EXEC",)])
+    assert replies == [1, "OK", "QUEUED", [1]], replies
+
+
 def fill_from_all(servers):
     """Many clients at once; returns how many were refused."""
     counts = []
