@@ -42,9 +42,10 @@ class KIWI_CAPABILITY("mutex") Mutex {
 // one atomic operation each, about a third of the cost of std::shared_mutex. Waiters sleep on a
 // futex (std::atomic::wait).
 //
-// Neither side starves the other. A waiting writer blocks new readers. A writer that locks again at
-// once may overtake a sleeping reader, which spares it the reader's wake-up; but a reader that
-// wakes in vain is handed the lock when the writer unlocks.
+// A waiting writer blocks new readers. A writer that locks again at once may overtake a sleeping
+// reader, which spares it the reader's wake-up; but a reader that wakes in vain is handed the lock
+// when the writer unlocks. So readers and a single writer cannot starve each other. Several writers
+// that always wait for each other can starve a reader.
 //
 // The Try methods never sleep, and give up after spinning for about a microsecond. TryLockShared is
 // meant for very short reads. It may overtake a waiting writer, but only while other readers hold

@@ -224,7 +224,7 @@ class MemoryLimiter {
   void Release(Batch& batch);
   // Returns true if memory in use plus reserved memory exceeds maxmemory.
   bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
-  // Returns true if the limit is exceeded, and no eviction will make room.
+  // Returns true if the limit is exceeded, and no eviction will free memory.
   bool RefusesGrowth() { return !evictor().enabled() && Exceeded(); }
   // Returns the limit that has caused the refusal of a request.
   commands::MemoryLimit LimitReached(const Batch& batch, const Request& request) const;
