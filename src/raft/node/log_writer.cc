@@ -102,9 +102,9 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   }
   if (!work.entries.empty()) last = work.entries.back().index;
   const int64_t start_ns = clock_->MonotonicNs();
-  if (sync) sync_since_ns_.store(start_ns, std::memory_order_relaxed);
+  if (sync) write_since_ns_.store(start_ns, std::memory_order_relaxed);
   const Status written = log_->Write(batch);
-  sync_since_ns_.store(0, std::memory_order_relaxed);
+  write_since_ns_.store(kNotRunning, std::memory_order_relaxed);
   const int64_t ns = clock_->MonotonicNs() - start_ns;
   slowest_ns_.Note(ns);
   KIWI_LOG(kTrace, "log written entries={} sync={} us={}", work.entries.size(), sync, ns / 1000);
@@ -122,7 +122,7 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   return {};
 }
 
-Status LogWriter::SyncWritten() {
+Status LogWriter::SyncWritten(bool delays_writes) {
   // Clear the request now. A caller whose entries this sync does not cover will call WantSync
   // again.
   sync_wanted_ = false;
@@ -130,10 +130,9 @@ Status LogWriter::SyncWritten() {
   syncs_.fetch_add(1, std::memory_order_relaxed);
   const int64_t start_ns = clock_->MonotonicNs();
   mark_.SyncBegins();
-  // In a cluster, writes wait for this sync. A write that gets past it resets its age.
-  sync_since_ns_.store(start_ns, std::memory_order_relaxed);
+  if (delays_writes) sync_since_ns_.store(start_ns, std::memory_order_relaxed);
   const Status synced = log_->Sync();
-  sync_since_ns_.store(0, std::memory_order_relaxed);
+  sync_since_ns_.store(kNotRunning, std::memory_order_relaxed);
   if (synced.ok()) mark_.SyncDone();
   slowest_ns_.Note(clock_->MonotonicNs() - start_ns);
   return synced;

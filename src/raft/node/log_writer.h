@@ -164,8 +164,8 @@ class LogWriter {
   int64_t average_sync_ns() const { return average_sync_ns_; }
 
   // --- For any thread ---
-  // Syncs earlier unsynced writes.
-  Status SyncWritten();
+  // Syncs earlier unsynced writes. If `delays_writes`, it counts toward sync_age_ns().
+  Status SyncWritten(bool delays_writes);
   // Makes the log thread call SyncWritten within a second, in every fsync mode.
   void WantSync() { sync_wanted_ = true; }
   bool sync_wanted() const { return sync_wanted_.load(); }
@@ -181,10 +181,12 @@ class LogWriter {
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }
-  // Returns how long the running sync has taken so far, or 0 if none runs.
+  // Returns how long the oldest running sync that delays writes has taken so far, or 0 if none
+  // runs.
   int64_t sync_age_ns() const {
-    const int64_t since_ns = sync_since_ns_.load(std::memory_order_relaxed);
-    return since_ns == 0 ? 0 : clock_->MonotonicNs() - since_ns;
+    const int64_t since_ns = std::min(write_since_ns_.load(std::memory_order_relaxed),
+                                      sync_since_ns_.load(std::memory_order_relaxed));
+    return since_ns == kNotRunning ? 0 : clock_->MonotonicNs() - since_ns;
   }
   // Returns true while a write has taken so long that the disk counts as stalled.
   bool stalled() const { return sync_age_ns() > 2'000'000'000; }
@@ -195,6 +197,8 @@ class LogWriter {
   const metrics::HistogramCell<metrics::CoarseBuckets>& sync_times() const { return sync_times_; }
 
  private:
+  static constexpr int64_t kNotRunning = INT64_MAX;
+
   Storage* const log_;
   Clock* const clock_;
   const FsyncMode mode_;
@@ -205,7 +209,9 @@ class LogWriter {
   SyncedMark mark_;
   std::atomic<uint64_t> writes_{0};
   std::atomic<uint64_t> syncs_{0};
-  std::atomic<int64_t> sync_since_ns_{0};  // 0 unless a sync is running
+  // When the running Write with a sync began, and the running SyncWritten. They can overlap.
+  std::atomic<int64_t> write_since_ns_{kNotRunning};
+  std::atomic<int64_t> sync_since_ns_{kNotRunning};
   metrics::Peak slowest_ns_;
   // Written only by the log's owner.
   int64_t average_sync_ns_ = 0;

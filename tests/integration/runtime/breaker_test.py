@@ -377,7 +377,7 @@ def test_a_failover_opens_no_breaker(start_cluster, event):
 @pytest.mark.slow
 def test_checkpoints_and_a_rolling_restart_open_no_breaker(start_cluster):
     # Other tests can slow the machine's disk so much that a breaker should open.
-    cluster = start_cluster({"raft.fsync": "everysec"})
+    cluster = start_cluster({"raft.fsync": "no"})
     ok(cluster.wait_serving().command("DEBUG", "POPULATE", 200_000, "k", 100))
     done = threading.Event()
     writers = threading.Thread(target=abandon_writes, args=(cluster.servers, done.is_set, "normal", 1), daemon=True)

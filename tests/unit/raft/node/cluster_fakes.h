@@ -145,7 +145,13 @@ class SmallLog final : public MemoryLog {
     KIWI_RETURN_IF_ERROR(Room());
     return memory_.Write(batch);
   }
-  Status Sync() override { return Room(); }
+  std::atomic<bool> sync_hangs{false};
+  std::atomic<bool> sync_is_hung{false};
+  Status Sync() override {
+    while ((sync_is_hung = sync_hangs.load()))
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    return Room();
+  }
 };
 
 class TestCluster;

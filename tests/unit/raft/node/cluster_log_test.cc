@@ -76,6 +76,32 @@ TEST(ClusterLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
             "the old leader has all");
 }
 
+// The net loops' writes wait for that sync, although a worker's write gets past it.
+TEST(ClusterLogTest, WriteDoesNotHideHungPeriodicSync) {
+  std::deque<Write> writes;
+  TestCluster group(3, {}, /*leader_wait_ms=*/10'000, FsyncMode::kEverysec);
+  const NodeId leader = group.WaitForLeader();
+  const LogWriter& writer = group.node(leader).log_writer();
+  const auto write = [&] { Propose(group.node(leader), writes.emplace_back("w")); };
+  SmallLog& log = group.host(leader).log();
+  log.sync_hangs = true;
+  WaitUntil(
+      [&] {
+        write();
+        return log.sync_is_hung.load();
+      },
+      "the periodic sync hangs");
+  const uint64_t before = writer.writes();
+  WaitUntil(
+      [&] {
+        write();
+        return writer.writes() > before;
+      },
+      "the proposer writes the log");
+  EXPECT_GT(writer.sync_age_ns(), 0);
+  log.sync_hangs = false;
+}
+
 // The proposer may be a net loop, whose other clients would starve if the disk became slow.
 TEST(ClusterLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   constexpr int kMost = 50;
