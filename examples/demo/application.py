@@ -64,6 +64,9 @@ class Application:
                 outcome = "ok"
             except redis.ResponseError:
                 outcome = "refused"
+            except redis.BusyLoadingError:  # The node has no leader, or lags.
+                outcome = "refused"
+                nodes.rotate()
             except (redis.ConnectionError, redis.TimeoutError):
                 outcome = "unanswered"
                 nodes.rotate()

@@ -21,10 +21,9 @@ from application import CLIENTS, TIMEOUT_SECONDS, Application
 from cluster import Cluster
 from figures import HEADER, Figures
 from job import Job
-from shell import Failure, say, show, step, wait_until
+from shell import STOP_SIGNALS, Failure, say, show, step, wait_until
 
 KIWI_CTL = pathlib.Path(__file__).resolve().parents[2] / "build" / "src" / "kiwi-ctl"
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Demo:
@@ -69,7 +68,7 @@ class Demo:
             job.start("sort")
             self.measure_beside(job, "job sorts")
             say(f"Node {node.id} now has {node.pools()}. A pool keeps a new thread only if it helps, so the result "
-                "depends on the idle cores of this machine. These are the last changes, newest first:")
+                "depends on the idle cores of this machine. These are the last changes of each pool:")
             node.cli("info runtime | grep _resize_ | cut -d, -f1-4")
             say("Now the job also imports rows in pipelines, which compete with the application for the event loops "
                 "and the log.")
@@ -129,6 +128,9 @@ class Demo:
         new = self.cluster.leader()
         say(f"Node {new.id} has replaced node {old.id} as the leader after {time.monotonic() - start:.1f} s. Its "
             f"status page is {new.status_page}")
+        elected = time.monotonic()
+        wait_until("writes resume", lambda: any(request.command == "SET" and request.outcome == "ok" and
+                                                request.start > elected for request in self.application.requests))
         figures = self.measure("leader killed", start)
         say(f"The longest pause between two acknowledged writes was {figures.longest_write_pause():.1f} s.")
         self.cluster.show_status()
@@ -181,10 +183,14 @@ def is_listening(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def interrupt(*unused):
-    """Ends the demo, and keeps a second signal from interrupting the cleanup."""
+def ignore_stop_signals():
+    """Keeps a signal from interrupting the cleanup."""
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
+
+
+def interrupt(*unused):
+    ignore_stop_signals()
     raise KeyboardInterrupt
 
 
@@ -201,13 +207,15 @@ def main():
         cleanup.callback(shutil.rmtree, folder)
         try:
             Demo(args, folder).run()
+            ignore_stop_signals()
         except (Failure, redis.RedisError) as error:
             cleanup.pop_all()
             sys.exit(f"\nThe demo has failed: {error}\nThe nodes have stopped. Their data and logs remain in {folder}.")
         except KeyboardInterrupt:
             print("\nThe demo was interrupted, and its nodes have stopped.", file=sys.stderr)
             sys.exit(128 + signal.SIGINT)
-    say("The nodes have stopped, and their data is deleted. To experiment yourself, run `make cluster`.")
+    say("The nodes have stopped, and their data is deleted. To repeat the commands yourself, start a cluster:")
+    show('$ make cluster ARGS="--fault.enabled yes"')
 
 
 if __name__ == "__main__":

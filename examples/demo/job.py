@@ -17,7 +17,7 @@ class Job(contextlib.ExitStack):
         self._node = node
         self._folder = folder
         self._parts = {}
-        node.client.rpush("sales", *(i * 7919 % SALES for i in range(SALES)))
+        node.cli(f"rpush sales $(shuf -i 1-{SALES})")
         node.cli("acl setuser batch on '>secret' '~*' +@all")
 
     def start(self, name):

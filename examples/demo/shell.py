@@ -1,10 +1,13 @@
 """Prints the narration, and runs commands so that the reader sees them and can repeat them."""
+import contextlib
 import shlex
+import signal
 import subprocess
 import textwrap
 import time
 
 PATIENCE_SECONDS = 60
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Failure(Exception):
@@ -35,6 +38,20 @@ def run(command, check=True):
     return output
 
 
+@contextlib.contextmanager
+def deferring_signals():
+    """Delivers a stop signal only after the block. A signal mask would be inherited by the programs that it starts."""
+    received = []
+    handlers = {number: signal.signal(number, lambda number, _: received.append(number)) for number in STOP_SIGNALS}
+    try:
+        yield
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+        if received:
+            signal.raise_signal(received[0])
+
+
 class Background:
     """Shows a command, and runs it for the duration of a `with` block. Its output goes to the file `log`."""
 
@@ -44,9 +61,13 @@ class Background:
 
     def __enter__(self):
         show(f"$ {self._command} &")
-        with open(self._log, "w") as log:
-            # A session of its own shields the program from Ctrl-C, so that the demo stops everything in order.
-            self._process = subprocess.Popen(shlex.split(self._command), stdout=log, stderr=log, start_new_session=True)
+        with contextlib.ExitStack() as on_interrupt:
+            with open(self._log, "w") as log, deferring_signals():
+                # A session of its own shields the program from Ctrl-C, so that the demo stops everything in order.
+                self._process = subprocess.Popen(shlex.split(self._command), stdout=log, stderr=log,
+                                                 start_new_session=True)
+                on_interrupt.push(self)
+            on_interrupt.pop_all()
         return self
 
     def __exit__(self, *unused):

@@ -14,6 +14,7 @@ from testing.wait import wait_until
 SHORT = ("--seconds", "0.2")
 EVENTS = [
     r"Open the leader's status page in a browser: http://127\.0\.0\.1:\d+/",
+    r"\$ redis-cli -p \d+ rpush sales .*\s+50000",
     r"\$ redis-benchmark .* sort ",
     r"storage_resize_\d:.*cause=high-pressure",
     r"\$ redis-benchmark .* hset ",
