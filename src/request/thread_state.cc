@@ -53,10 +53,6 @@ HoldingStripes::~HoldingStripes() {
 
 namespace {
 
-// RunMoreUrgent runs at most this many tasks per call, so that the interrupted read does not
-// starve.
-constexpr int kTasksBetweenSteps = 4;
-
 thread_local Priority t_level = Priority::kCritical;
 
 }  // namespace
@@ -65,11 +61,8 @@ RunningAt::RunningAt(Priority level) : before_(t_level) { t_level = level; }
 RunningAt::~RunningAt() { t_level = before_; }
 
 void RunMoreUrgent(scheduler::PriorityChannel& channel) {
-  for (int i = 0; i < kTasksBetweenSteps && t_level != Priority::kCritical; ++i) {
-    const auto claimed = channel.Claim(static_cast<Priority>(static_cast<int>(t_level) - 1));
-    if (claimed.task == nullptr) return;
-    channel.Run(claimed);
-  }
+  if (t_level != Priority::kCritical)
+    channel.Yield(static_cast<Priority>(static_cast<int>(t_level) - 1));
 }
 
 }  // namespace kiwi::request

@@ -61,7 +61,7 @@ class RunningAt {
   const scheduler::Priority before_;
 };
 
-// Runs a few queued tasks that have a higher priority than the thread's current work. Call this
+// Yields to the queued tasks that have a higher priority than the thread's current work. Call this
 // between the steps of a long read, while holding no lock.
 void RunMoreUrgent(scheduler::PriorityChannel& channel);
 

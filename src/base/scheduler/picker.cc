@@ -13,13 +13,21 @@ void Picker::SetPolicy(const SchedulingPolicy& policy) {
 
 Picker::Turn Picker::Pick(PrioritySet waiting) {
   const auto highest = static_cast<size_t>(std::countr_zero(waiting));
+  size_t owed = highest;  // The lower priority with the most credit, if any has some.
+  int64_t most_ns = 0;
   for (size_t level = highest + 1; highest != 0 && level < kPriorityCount; ++level) {
-    if ((waiting >> level & 1) == 0 || credit_ns_[level] <= 0) continue;
-    credit_ns_[level] -= kSliceNs;
-    return {.priority = static_cast<Priority>(level), .promoted = true};
+    if ((waiting >> level & 1) == 0 || credit_ns_[level] <= most_ns) continue;
+    owed = level;
+    most_ns = credit_ns_[level];
   }
+  if (owed != highest) return Promote(static_cast<Priority>(owed));
   credit_ns_[highest] = initial_credit_ns_;
   return {.priority = static_cast<Priority>(highest)};
+}
+
+Picker::Turn Picker::Promote(Priority priority) {
+  credit_ns_[static_cast<size_t>(priority)] -= kSliceNs;
+  return {.priority = priority, .promoted = true};
 }
 
 void Picker::Charge(Turn turn, int64_t ns, PrioritySet waiting) {
@@ -30,6 +38,8 @@ void Picker::Charge(Turn turn, int64_t ns, PrioritySet waiting) {
   for (size_t level = 1; level < kPriorityCount; ++level)
     total += (waiting >> level & 1) != 0 ? policy_.weights[level] : 0;
   for (auto level = static_cast<size_t>(Priority::kNormal); level < kPriorityCount; ++level) {
+    // A priority that was served as the highest has not been passed over.
+    if (!turn.promoted && level == static_cast<size_t>(turn.priority)) continue;
     int64_t& credit = credit_ns_[level];
     credit +=
         policy_.weighted ? ns * policy_.weights[level] / total : ns * policy_.floor_percent / 100;

@@ -50,7 +50,9 @@ class Picker {
 
   // `waiting` must not be empty.
   Turn Pick(PrioritySet waiting);
-  // Reports that `turn` has taken `ns`, while the priorities in `waiting` were waiting. Every Pick
+  // Gives `priority` a turn even if it has no credit. It pays for that turn later.
+  Turn Promote(Priority priority);
+  // Reports that `turn` has taken `ns`, while the priorities in `waiting` were waiting. Every turn
   // needs one call, but other turns may be picked in between.
   void Charge(Turn turn, int64_t ns, PrioritySet waiting);
 

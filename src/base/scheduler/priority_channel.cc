@@ -20,6 +20,13 @@ namespace {
 // True while the thread runs a Low task, which counts toward ChannelOptions::low_running_max.
 thread_local bool t_runs_low = false;
 
+// The turn of the innermost task that a thread runs. Yield ends it, and begins another.
+struct RunningTurn {
+  Picker::Turn turn;
+  uint64_t since_ticks = Ticks::Now();
+};
+thread_local RunningTurn* t_running = nullptr;
+
 // The tasks of one priority. concurrentqueue gives each producing thread its own sub-queue, and
 // keeps only the order within those. So a task takes a ticket, and consumers sort by that.
 class TaskQueue {
@@ -82,9 +89,28 @@ struct PriorityChannel::Impl {
   SleepGate reserve_gate;
   Mutex mu;  // Only consumers take it.
   Picker picker KIWI_GUARDED_BY(mu);
+  std::array<int, kPriorityCount> yielding KIWI_GUARDED_BY(mu) = {};  // The tasks inside Yield.
 
   PrioritySet Claimable(PrioritySet waiting) const {
     return low_running < low_running_max ? waiting : waiting & ~SetOf(Priority::kLow);
+  }
+
+  // Returns the task for a turn that was just picked, unless its push has not ended yet.
+  Claimed Take(Picker::Turn turn, PrioritySet waiting) KIWI_REQUIRES(mu) {
+    Task* const task = of(turn.priority).TryPop();
+    if (task == nullptr) {
+      Charge(turn, 0, waiting);
+      return {};
+    }
+    if (turn.priority == Priority::kLow) ++low_running;
+    return {.task = task, .turn = turn};
+  }
+
+  // An interrupted task waits too, and so earns its floor.
+  void Charge(Picker::Turn turn, uint64_t ns, PrioritySet waiting) KIWI_REQUIRES(mu) {
+    for (size_t level = 0; level < kPriorityCount; ++level)
+      waiting |= yielding[level] != 0 ? 1U << level : 0;
+    picker.Charge(turn, static_cast<int64_t>(ns), waiting);
   }
 };
 
@@ -121,29 +147,21 @@ Task* PriorityChannel::TryPop(Priority priority) {
 
 PriorityChannel::Claimed PriorityChannel::Claim(Priority lowest) {
   if ((waiting() & DownTo(lowest)) == 0) return {};
-  Claimed claimed;
-  {
-    MutexLock lock(impl_->mu);
-    const PrioritySet claimable = impl_->Claimable(waiting() & DownTo(lowest));
-    if (claimable == 0) return {};
-    claimed.turn = impl_->picker.Pick(claimable);
-    claimed.task = impl_->of(claimed.turn.priority).TryPop();
-    if (claimed.task == nullptr) {
-      impl_->picker.Charge(claimed.turn, 0, claimable);
-      return {};
-    }
-    if (claimed.turn.priority == Priority::kLow) ++impl_->low_running;
-  }
-  // This thread may have consumed the wake-up for an urgent task, and may now run for a long time.
-  if ((waiting() & DownTo(kUrgent)) != 0) WakeReserve();
-  return claimed;
+  MutexLock lock(impl_->mu);
+  const PrioritySet claimable = impl_->Claimable(waiting() & DownTo(lowest));
+  if (claimable == 0) return {};
+  return impl_->Take(impl_->picker.Pick(claimable), claimable);
 }
 
 void PriorityChannel::Run(const Claimed& claimed) {
+  // This thread may have consumed the wake-up for an urgent task, and may now run for a long time.
+  if ((waiting() & DownTo(kUrgent)) != 0) WakeReserve();
   const bool low = claimed.turn.priority == Priority::kLow;
-  const uint64_t begin = Ticks::Now();
+  RunningTurn running{claimed.turn};
+  RunningTurn* const outer = std::exchange(t_running, &running);
   t_runs_low |= low;
   claimed.task->Run();
+  t_running = outer;
   if (low) {
     t_runs_low = false;
     --impl_->low_running;
@@ -151,9 +169,40 @@ void PriorityChannel::Run(const Claimed& claimed) {
     if ((waiting() & SetOf(Priority::kLow)) != 0 && waiting() != SetOf(Priority::kLow))
       WakeWorkers(1);
   }
-  const auto ns = static_cast<int64_t>(Ticks::ToNs(begin, Ticks::Now()));
+  const uint64_t ns = Ticks::ToNs(running.since_ticks, Ticks::Now());
   MutexLock lock(impl_->mu);
-  impl_->picker.Charge(claimed.turn, ns, waiting());
+  impl_->Charge(running.turn, ns, waiting());
+}
+
+void PriorityChannel::Yield(Priority lowest) {
+  // The interrupted task holds memory and a worker, so it goes on even without credit.
+  constexpr int kTasksMax = 4;
+  if (t_running == nullptr) return;
+  RunningTurn& running = *t_running;
+  // A promoted turn must end, or its priority would also pay for the time in which nobody waits.
+  if ((waiting() & DownTo(lowest)) == 0 && !running.turn.promoted) return;
+  const Priority own = running.turn.priority;
+  for (int tasks = 0;; ++tasks) {
+    Claimed claimed;
+    {
+      MutexLock lock(impl_->mu);
+      if (tasks == 0) {
+        ++impl_->yielding[static_cast<size_t>(own)];
+        impl_->Charge(running.turn, Ticks::ToNs(running.since_ticks, Ticks::Now()), waiting());
+      }
+      const PrioritySet others = waiting() & DownTo(lowest);
+      const Picker::Turn turn = tasks == kTasksMax && others != 0
+                                    ? impl_->picker.Promote(own)
+                                    : impl_->picker.Pick(others | SetOf(own));
+      if (turn.priority == own) {
+        --impl_->yielding[static_cast<size_t>(own)];
+        running = {turn};
+        return;
+      }
+      claimed = impl_->Take(turn, others);
+    }
+    if (claimed.task != nullptr) Run(claimed);
+  }
 }
 
 void PriorityChannel::BeginLongWait() {

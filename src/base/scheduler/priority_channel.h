@@ -63,6 +63,10 @@ class PriorityChannel {
   Claimed Claim(Priority lowest = Priority::kLow);
   // Runs the task, and charges its time to its priority.
   void Run(const Claimed& claimed);
+  // Interrupts the calling thread's task, and runs a few tasks of priority `lowest` or above, as
+  // far as the picker prefers them. Their time is not charged to the interrupted task. Does nothing
+  // outside Run.
+  void Yield(Priority lowest);
   // Stops and resumes counting the calling thread's Low task, if it runs one, while it only waits.
   void BeginLongWait();
   void EndLongWait();

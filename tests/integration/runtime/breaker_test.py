@@ -471,6 +471,22 @@ class Repeater:
         assert self.failure is None, self.failure
 
 
+@pytest.mark.parametrize("scheduling, most", [("strict", 3000), ("weighted", 600)])
+def test_a_read_in_steps_does_not_pay_for_the_work_that_interrupts_it(start_node, scheduling, most):
+    """Between its steps, a Low KEYS runs Normal commands. If it paid for them, three times `most` would pass it."""
+    node = start_node({"runtime.storage-threads-max": 1, "runtime.priority.scheduling": scheduling})
+    ok(node.command("DEBUG", "POPULATE", 20_000))
+    normal = Repeater(node, "normal", 16, ("DEBUG", "SLEEP", "0.004"))
+    wait_until("normal runs", lambda: normal.failure or normal.done > 50)
+    with at_priority(node, "low") as low:
+        begin = normal.done
+        for _ in range(3):
+            assert low.command("KEYS", "*none") == []
+        passed = normal.done - begin
+    normal.finish()
+    assert passed < most
+
+
 @pytest.mark.slow
 def test_weights_starve_nobody(start_node):
     """With one worker and too much Normal work, Low gets its floor, and then its weight."""

@@ -51,6 +51,24 @@ TEST(Picker, WeightsShareTheTimeAmongThoseThatWait) {
               0.01);
 }
 
+// Otherwise a read that has run alone for long would not yield to the next urgent task.
+TEST(Picker, APriorityEarnsNothingWhileItIsServedAlone) {
+  Picker picker;
+  picker.Charge(picker.Pick(SetOf(Priority::kLow)), 100 * Picker::kGraceNs, SetOf(Priority::kLow));
+  EXPECT_EQ(picker.Pick(kClients).priority, Priority::kHigh);
+}
+
+// Otherwise an interrupted Low read would get only one step after each Normal task.
+TEST(Picker, ThePriorityWithTheMostCreditIsPromoted) {
+  Picker picker;
+  picker.SetPolicy({.weighted = true});
+  picker.Charge(picker.Promote(Priority::kNormal), 6 * kSliceNs, kClients);
+  picker.Charge({.priority = Priority::kHigh}, 15 * kSliceNs, kClients);
+  EXPECT_EQ(picker.Pick(kClients).priority, Priority::kLow);
+  EXPECT_EQ(picker.Pick(SetOf(Priority::kHigh) | SetOf(Priority::kNormal)).priority,
+            Priority::kNormal);
+}
+
 TEST(Picker, APriorityIsPassedOverForTheGracePeriodAndSavesNothingWhileIdle) {
   Picker picker;
   picker.Charge(picker.Pick(SetOf(Priority::kHigh)), 100 * Picker::kGraceNs,
