@@ -25,7 +25,6 @@ bench`, on {date}.
 **The servers and the client shared one machine with {cores}.** Three nodes thus compete for processors, and no request
 crosses a real network. Trust the ratios more than the rates, and measure your own workload before you commit to Kiwi.
 {noise}
-
 ## How long does a request take in three zones?
 
 ![The mean latency of GET and SET in three zones](performance/zones.svg)
@@ -78,19 +77,18 @@ same](performance-details.md#memory-per-key).
 These are the lowest ratios among the workloads of this page. The [results](performance-results.md) mark every loss and
 every missed target.
 
-- **Three nodes without pipelining.** Each write waits for a round trip to a quorum. The loss is greatest with few
-  connections, which leave nothing to batch. Use more connections, or pipelines.
+- **Three nodes without pipelining.** Each write waits for a round trip to a quorum. The loss is greatest in a cache,
+  where no sync hides that trip, and with few connections, which leave nothing to batch. Use more connections, or
+  pipelines.
 - **Writes across zones.** A SET takes {set_mean[0]:.1f} ms, against {set_mean[1]:.1f} ms. Between cache nodes, it takes
   {cache_set_mean[0]:.1f} ms, against {cache_set_mean[1]:.1f} ms.
 - **Processor time, and the tail when it runs out.** With 48 connections and nine GETs to one SET, three durable nodes
   together spend {processor[0]:.0f} µs on a request, against {processor[1]:.0f} µs. At full load, their p99 is
   {busy_p99[0]:.1f} ms, against {busy_p99[1]:.1f} ms.
-- **Rare long waits of small writes.** Without pipelining, the longest SET of one durable node took
-  {small_longest[0]:,.0f} ms, against {small_longest[1]:,.0f} ms.
 - **The tail of a full cache.** While pipelined SETs evict from a cache of 1 GB, the p99 is {full_p99[0]:.1f} ms,
   against {full_p99[1]:.1f} ms.
-- **Cold reads and starts with tiering.** In [a separate benchmark](guides/tiering.md#when-it-pays), Kvrocks reads cold
-  values faster, and starts at once.
+- **Starts and space with tiering.** In [a separate benchmark](guides/tiering.md#when-it-pays), Kvrocks starts at once,
+  and needs less memory and disk.
 
 [More measurements](performance-details.md) cover failover times, etcd, shards, hit rates and priorities.
 """
@@ -143,11 +141,11 @@ def write(folder, run):
     (folder / "performance").mkdir(parents=True, exist_ok=True)
     for name, picture in plots.items():
         (folder / "performance" / f"{name}.svg").write_text(picture)
+    noise = report.noise_warning({name: share for name, share in run["stolen"].items() if name in SHOWN})
     (folder / "performance.md").write_text(TEXT.format(
         version=kiwi["version"], peer=peer["name"], peer_version=peer["version"], date=run["date"],
         cores=run["machine"].partition(" (")[0], connections=CONNECTIONS,
-        noise=report.noise_warning({name: share for name, share in run["stolen"].items() if name in SHOWN}),
-        small_longest=both("SET 64 B", "max_ms"),
+        noise=noise and noise + "\n",
         get_p99=both(OWN_ZONE, "get_p99_ms"), set_mean=both(OWN_ZONE, "other_mean_ms"),
         cache_set_mean=both("Cache: clients use their zone's node", "other_mean_ms"), longest=both(HOT_KEYS, "max_ms"),
         processor=both(busy, "processor_us"), busy_p99=both(busy, "p99_ms"), full_p99=both(FULL_CACHE, "p99_ms")))

@@ -31,7 +31,7 @@ from testing.wait import join_all, wait_until
 
 KEYS = 200_000
 # Functions that record metrics or write log lines.
-RECORDS = re.compile(r"Executor::(Record|CountLap|EndLap)|RecordStages|StageBlock|StatsBlock|StallWatch|MetricsService|"
+RECORDS = re.compile(r"CommandRecorder::|RecordStages|StageBlock|StatsBlock|StallWatch|MetricsService|"
                      r"spdlog|fmt::")
 HASH_FIELDS = {"big": 10_000, "mid": 1000, "small": 10}
 DOCUMENT = paths.ROOT / "docs" / "performance-details.md"
