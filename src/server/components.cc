@@ -49,9 +49,14 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                &engine.applier(), calls, clock);
 }
 
-request::Breaker::Log LogOfBreaker(raft::Node& node, const request::BlockedClients* blocked) {
+request::Breaker::Log LogOfBreaker(raft::Node& node, bool in_cluster,
+                                   const request::BlockedClients* blocked) {
+  // Only in a cluster do writes wait for a periodic sync: see LogPersister::Kick.
+  const auto stalled = [&writer = node.log_writer(), in_cluster] {
+    return in_cluster ? writer.stalled() : writer.write_stalled();
+  };
   return {.has_leader = [&node](int64_t now_ns) { return node.driver().HearsLeader(now_ns); },
-          .stalled = [&node] { return node.log_writer().stalled(); },
+          .stalled = stalled,
           .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); },
           .serves_queues = [blocked] { return blocked->used(); }};
 }
@@ -82,7 +87,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       feed(&engine->keyspace(), &client_settings),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      breaker(options.breaker, LogOfBreaker(engine->node(), &blocked)),
+      breaker(options.breaker, LogOfBreaker(engine->node(), options.cluster.has_value(), &blocked)),
       loop_driver(engine.get(), &dispatcher, &backpressure, &breaker, &pubsub, clock),
       loops(Named(options.acceptor.loop, "kiwi-net"),
             [this](net::Loop& loop) { loop_driver.SetUp(loop); }),

@@ -119,9 +119,7 @@ void LogPersister::Run() {
     const bool wanted = writer.mode() == FsyncMode::kEverysec || writer.sync_wanted();
     if (writer.TakeUrgentSync() || (wanted && now_ns >= next_sync_ns)) {
       next_sync_ns = now_ns + kSyncIntervalNs;
-      // With peers, the net loops leave their writes to this thread: see Kick.
-      const Status status = writer.SyncWritten(/*delays_writes=*/peers_ != nullptr);
-      if (!status.ok()) driver.SetStorageStatus(status);
+      if (const Status status = writer.SyncWritten(); !status.ok()) driver.SetStorageStatus(status);
     }
     if (driver.stopping() && parts_.proposer->queue().empty() && !writer.owned()) return;
   }

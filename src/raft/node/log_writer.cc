@@ -122,7 +122,7 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   return {};
 }
 
-Status LogWriter::SyncWritten(bool delays_writes) {
+Status LogWriter::SyncWritten() {
   // Clear the request now. A caller whose entries this sync does not cover will call WantSync
   // again.
   sync_wanted_ = false;
@@ -130,7 +130,7 @@ Status LogWriter::SyncWritten(bool delays_writes) {
   syncs_.fetch_add(1, std::memory_order_relaxed);
   const int64_t start_ns = clock_->MonotonicNs();
   mark_.SyncBegins();
-  if (delays_writes) sync_since_ns_.store(start_ns, std::memory_order_relaxed);
+  sync_since_ns_.store(start_ns, std::memory_order_relaxed);
   const Status synced = log_->Sync();
   sync_since_ns_.store(kNotRunning, std::memory_order_relaxed);
   if (synced.ok()) mark_.SyncDone();

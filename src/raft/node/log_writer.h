@@ -164,8 +164,8 @@ class LogWriter {
   int64_t average_sync_ns() const { return average_sync_ns_; }
 
   // --- For any thread ---
-  // Syncs earlier unsynced writes. If `delays_writes`, it counts toward sync_age_ns().
-  Status SyncWritten(bool delays_writes);
+  // Syncs earlier unsynced writes.
+  Status SyncWritten();
   // Makes the log thread call SyncWritten within a second, in every fsync mode.
   void WantSync() { sync_wanted_ = true; }
   bool sync_wanted() const { return sync_wanted_.load(); }
@@ -181,15 +181,12 @@ class LogWriter {
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }
-  // Returns how long the oldest running sync that delays writes has taken so far, or 0 if none
-  // runs.
-  int64_t sync_age_ns() const {
-    const int64_t since_ns = std::min(write_since_ns_.load(std::memory_order_relaxed),
-                                      sync_since_ns_.load(std::memory_order_relaxed));
-    return since_ns == kNotRunning ? 0 : clock_->MonotonicNs() - since_ns;
-  }
-  // Returns true while a write has taken so long that the disk counts as stalled.
-  bool stalled() const { return sync_age_ns() > 2'000'000'000; }
+  // Returns how long the oldest running sync has taken so far, or 0 if none runs.
+  int64_t sync_age_ns() const { return std::max(AgeNs(write_since_ns_), AgeNs(sync_since_ns_)); }
+  // Returns true while a sync has taken so long that the disk counts as stalled.
+  bool stalled() const { return sync_age_ns() > kStallNs; }
+  // Returns true if the stalled sync is that of a Write, and not only SyncWritten.
+  bool write_stalled() const { return AgeNs(write_since_ns_) > kStallNs; }
   // Returns the duration of the longest write since the last call, including its sync.
   int64_t TakeSlowestNs() { return slowest_ns_.Take(); }
   uint64_t writes() const { return writes_.load(); }
@@ -198,6 +195,12 @@ class LogWriter {
 
  private:
   static constexpr int64_t kNotRunning = INT64_MAX;
+  static constexpr int64_t kStallNs = 2'000'000'000;
+
+  int64_t AgeNs(const std::atomic<int64_t>& since_ns) const {
+    const int64_t since = since_ns.load(std::memory_order_relaxed);
+    return since == kNotRunning ? 0 : clock_->MonotonicNs() - since;
+  }
 
   Storage* const log_;
   Clock* const clock_;

@@ -331,6 +331,17 @@ def test_the_first_stalled_sync_delays_only_writes(start_node):
     ok(writer.read())
 
 
+def test_a_hung_periodic_sync_is_reported_but_refuses_no_write_that_can_pass_it(start_node):
+    node = start_node(REAL_FAULTS | {"raft.fsync": "everysec"})
+    client = node.client()
+    client.command("FAULT.INJECT", "slow-disk", 60_000)
+    ok(client.command("SET", "k", 1))
+    wait_condition(node, "disk-stalled")
+    ok(client.command("SET", "k", 2))
+    assert runtime(client)["breaker_normal_opened"] == "0"
+    client.command("FAULT.CLEAR")
+
+
 def test_an_open_log_circuit_refuses_reads_that_must_delete_an_expired_key(start_node):
     node = start_node(FAULTS)
     client = node.client()

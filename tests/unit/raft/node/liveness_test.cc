@@ -22,7 +22,6 @@ class LoneLog final : public MemoryLog {
   std::function<void()> before_write;
   std::function<void()> before_snapshot;
   std::atomic<int> syncs{0};
-  std::atomic<bool> sync_hangs{false};
 
   Status Write(const LogBatch& batch) override {
     if (before_write) before_write();
@@ -30,7 +29,6 @@ class LoneLog final : public MemoryLog {
   }
   Status Sync() override {
     ++syncs;
-    WaitUntil([&] { return !sync_hangs; }, "the disk recovers");
     return {};
   }
   Status CreateSnapshot(const SnapshotMeta& meta) override {
@@ -138,15 +136,6 @@ TEST_F(LoneNodeTest, EverysecSyncsUnderSteadyLoad) {
       "a sync in the midst of it");
   load = false;
   node_.Stop();
-}
-
-// Otherwise its circuit breaker would refuse writes that it can serve.
-TEST_F(LoneNodeTest, PeriodicSyncIsNoStall) {
-  log_.sync_hangs = true;
-  Start();
-  WaitUntil([&] { return log_.syncs > 0; }, "the first entry is being synced");
-  EXPECT_EQ(node_.log_writer().sync_age_ns(), 0);
-  log_.sync_hangs = false;
 }
 
 class LoneSyncingNodeTest : public LoneNodeTest {
