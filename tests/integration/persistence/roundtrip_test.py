@@ -188,7 +188,7 @@ def check_config_file(seed, _):
         add_odd_users(client, chance)
         # Other values of these options would lock the test out, or make it fail on a slow machine.
         names = sorted(pairs(client.command("CONFIG", "GET", "*")).keys() -
-                       {b"port", b"requirepass", b"maxclients", b"timeout", b"maxmemory-clients",
+                       {b"bind", b"port", b"requirepass", b"maxclients", b"timeout", b"maxmemory-clients",
                         b"runtime.breaker.enabled", b"shutdown-timeout"})
         client.pipeline([("CONFIG", "SET", name, value) for name in chance.sample(names, len(names))
                          for value in chance.sample([*ODD_VALUES, odd_text(chance), odd_text(chance)], 4)])
