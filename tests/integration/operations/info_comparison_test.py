@@ -98,6 +98,9 @@ def test_real_roles_look_like_a_primary_with_replicas(start_cluster, start_peers
     store_key(leader, *primaries)
     wait_until("the replicas have the key", lambda: all("db0" in info(server) for server in (follower, *replicas)))
     wait_until("the replicas are online", lambda: all("online" in info(server)["slave0"] for server in primaries))
+    # Redis ignores SIGTERM until then.
+    wait_until("the replicas have written their AOF",
+               lambda: all(info(server)["aof_rewrite_in_progress"] == "0" for server in replicas))
     compare(follower, replicas)
     compare(leader, primaries)
     for server in (leader, *primaries):

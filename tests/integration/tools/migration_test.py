@@ -50,6 +50,8 @@ class PortableGenerator(ReplicatedGenerator):
             words[:1] == [b"sort"] and any(len(word) > 18 and word.isdigit() for word in words) or
             # Redis 6.2.6 creates the hash before it refuses an infinite sum, and keeps it without fields.
             words[:1] == [b"hincrbyfloat"] and b"inf" in b"".join(words[3:]) or
+            # Redis 6 accepts a decrement that overflows, which an import then reports.
+            words[:1] == [b"decrby"] and b"%d" % -2 ** 63 in words[2:] or
             words[:1] == [b"lset"] and len(b"".join(words[2:3])) > 9)  # Newer servers cut the index to 32 bits.
         return None if unportable else command
 
