@@ -322,8 +322,16 @@ class Comparison:
         for args in commands:
             kiwi, redis = self.kiwi.read(), self.redis.read()
             self.history.append(args)
+            key_index = 2 if args[0].lower() == b"object" else 1
+            key = args[key_index] if len(args) > key_index else None
+            # Valkey's SORT converts a sorted set, although it only reads it.
+            if (kiwi, redis) == (b"listpack", b"skiplist") and self.was_sorted(key):
+                continue
             if not same(args, kiwi, redis):
-                self.report(shorten(args), kiwi, redis, args[1] if len(args) > 1 else None)
+                self.report(shorten(args), kiwi, redis, key)
+
+    def was_sorted(self, key):
+        return any(args[0].lower() in (b"sort", b"sort_ro") and args[1:2] == [key] for args in self.history)
 
     def compare_contents(self):
         kiwi, redis = contents(self.kiwi), contents(self.redis)

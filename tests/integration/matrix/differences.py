@@ -55,6 +55,8 @@ DIFFERENCES = [
                r"^ft\.(create|dropindex)/.*/acl/", "error", "^.NOPERM Changing an index in a transaction"),
     Difference("Admission refuses a string that is far above maxmemory before the command checks its length.",
                "^setrange/.*/evicting/", "error", "^.OOM.* <> .ERR string exceeds"),
+    Difference("Admission refuses a whole transaction that would make a string far larger than maxmemory.",
+               r"^setrange/multi/evicting/\d+_argument_bytes", "error", "^.EXECABORT.*OOM"),
     # Events and tracking
     Difference("A command that finds an expired key leaves its removal to the background, unless it creates it anew.",
                "/expired/", "events", erased=r"^(.*) expired\n(?!(.*\n)*\1 new$)"),
@@ -81,6 +83,7 @@ DIFFERENCES = [
     Difference("Kiwi hides the value of an unknown option, because the name may be a mistyped secret's.",
                r"^config\|set/", "monitor slowlog", r"(?s)\(redacted\).* <> "),
     Difference("Kiwi tracks XREAD BLOCK when it is served.", "^xread.*/woken/", "tracked monitor"),
+    Difference("An XREAD BLOCK that times out is never served, and so not tracked.", "^xread/.*/expired/", "tracked"),
     Difference("Cluster mode is a setting of one node, so its errors come before the log and not from the command.",
                "^(move|swapdb|copy|select|sort|sort_ro)/.*/cluster_mode/", "error monitor slowlog tracked",
                "(?i)in cluster mode|move|swapdb|copy|select|sort|^0"),
