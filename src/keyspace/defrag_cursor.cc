@@ -118,10 +118,16 @@ bool InlineDefrag::SpendCredit() {
 }
 
 void InlineDefrag::Measure(bool between_records) {
-  const memory::Usage usage = memory::ReadUsage();
-  const uint64_t free = usage.BytesBelow(memory::kUsablePercent);
+  memory::Usage usage = memory::ReadUsage();
   // The distance between the point at which writes stop and kUsablePercent.
   const uint64_t margin = usage.limit_bytes / 32;
+  // If all values of a slab move, they leave no hole, but the allocator keeps its pages for a
+  // while.
+  if (usage.BytesBelow(memory::kUsablePercent) <= margin) {
+    ReleaseFreeMemory();
+    usage = memory::ReadUsage();
+  }
+  const uint64_t free = usage.BytesBelow(memory::kUsablePercent);
   credit_bytes_ = static_cast<int64_t>(std::max(free, margin) / 8);
 
   // While writes are admitted, the background task has time for the holes of earlier records.
@@ -131,8 +137,9 @@ void InlineDefrag::Measure(bool between_records) {
   hole_bytes_ = std::min(now.wasted() - std::min(now.wasted(), baseline_->wasted()),
                          now.active - std::min(now.active, baseline_->active));
   if (free > 2 * margin) backoff_hole_bytes_ = 0;
-  const bool backs_off =
-      hole_bytes_ < backoff_hole_bytes_ && usage.BytesAbove(kNoBackoffPercent) == 0;
+  // Within a record, more holes would make the apply watchdog take it for one that exhausts memory.
+  const bool backs_off = between_records && hole_bytes_ < backoff_hole_bytes_ &&
+                         usage.BytesAbove(kNoBackoffPercent) == 0;
   due_ = hole_bytes_ >= std::max(free, margin / 2) && !backs_off;
 }
 
