@@ -286,6 +286,8 @@ def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layou
         wait_until("FLUSHALL is accepted", lambda: node.command("FLUSHALL") == "OK")
         wait_until("the disk has room", lambda: accepts(2 * LIMIT // VALUE_BYTES) or node.command("FLUSHALL") is None,
                    60, pause=0.5)
+        # The disk has no room for a checkpoint of the new keys, so they may rightly fill it again.
+        wait_until("FLUSHALL is accepted again", lambda: node.command("FLUSHALL") == "OK")
         node.kill()
         node.start()
         wait_until("writes are accepted after a restart", lambda: accepts(1))
