@@ -20,7 +20,8 @@ MAKEFLAGS += --no-print-directory
 
 CONFIGURE = cmake --log-level=WARNING >/dev/null --preset
 NINJA = ninja -j$(JOBS) -C
-export CTEST_PARALLEL_LEVEL = $(TEST_JOBS)
+# Expanded at once: make 4.4 exports to $(shell) too, and would need JOBS in order to compute JOBS.
+export CTEST_PARALLEL_LEVEL := $(TEST_JOBS)
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 --test-dir
 PYTEST = $(PYTHON) -m pytest $(if $(TLS),--tls) $(if $(SEED),--seed=$(SEED))
 SERVER = build/src/kiwi-server

@@ -88,6 +88,7 @@ test_release() {
   ! cli PING &>/dev/null || die "another server listens on port $port, which make run needs"
   echo "Creating a minimal Debian $release in $root"
   create_system
+  [[ ! $(inside "$user" make -n programs 2>&1 >/dev/null) ]] || die "this version of make prints errors"
 
   local start=$SECONDS
   start_server
