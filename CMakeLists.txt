@@ -1,5 +1,5 @@
 cmake_minimum_required(VERSION 3.25)
-project(kiwi VERSION 0.13.0 LANGUAGES CXX)
+project(kiwi VERSION 0.14.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
 option(KIWI_BENCHMARKS "Define the targets of tests/bench" OFF)

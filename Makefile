@@ -101,7 +101,7 @@ image: ## build the container image with buildah (IMAGE=kiwi BASE=debian:13-slim
 	@buildah build --format docker -f utils/deploy/Containerfile -t $(or $(IMAGE),kiwi) \
 	  $(if $(BASE),--build-arg BASE=$(BASE)) $(ARGS) .
 
-dist: release ## put the package, the image, the chart and their checksums into build-release/dist (TAG=v0.13.0 ARGS="--isolation chroot")
+dist: release ## put the package, the image, the chart and their checksums into build-release/dist (TAG=v0.14.0 ARGS="--isolation chroot")
 	@deps/install.sh package image
 	@utils/deploy/dist.sh build-release $(ARGS)
 

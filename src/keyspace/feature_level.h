@@ -9,7 +9,8 @@ namespace kiwi::keyspace {
 
 // Version 0.12 has raft::kBaseFeatureLevel. Each later release names one level for all its changes.
 inline constexpr uint64_t kLevelOfVersion13 = 4;
+inline constexpr uint64_t kLevelOfVersion14 = 5;
 
-inline constexpr uint64_t kNewestFeatureLevel = kLevelOfVersion13;
+inline constexpr uint64_t kNewestFeatureLevel = kLevelOfVersion14;
 
 }  // namespace kiwi::keyspace

@@ -8,8 +8,9 @@ from testing.resp import info
 from testing.wait import wait_until
 
 HOLD = "raft.feature-level-max"
-RELEASED_LEVEL = 3  # The level of version 0.12, which is the last release.
-LEVEL = 4  # The level of kiwi-server.
+BASE_LEVEL = 3  # The level of version 0.12.
+RELEASED_LEVEL = 4  # The level of version 0.13, which is the last release.
+LEVEL = 5  # The level of kiwi-server.
 CHECKOUT = paths.ROOT / ".cache" / "last-release"  # deps/last_release.sh builds it.
 RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
 

@@ -15,7 +15,8 @@ from testing.resp import RespError, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, Server
 from testing.shards import Shards, await_migration, migrate_command
-from testing.upgrades import HOLD, LEVEL, RELEASED_LEVEL, feature_level, next_build, restart_with, supported_level
+from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, RELEASED_LEVEL, feature_level, next_build, restart_with
+from testing.upgrades import supported_level
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
@@ -193,7 +194,7 @@ def test_new_nodes_start_at_the_level_of_their_build(node, start_cluster):
 
 @pytest.mark.smoke
 def test_a_level_below_the_lowest_is_refused():
-    assert f"a level of at least {RELEASED_LEVEL}" in Server({HOLD: RELEASED_LEVEL - 1}).refused_start()
+    assert f"a level of at least {BASE_LEVEL}" in Server({HOLD: BASE_LEVEL - 1}).refused_start()
 
 
 def test_only_a_node_that_has_caught_up_blames_the_feature_level(start_cluster):

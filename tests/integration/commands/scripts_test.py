@@ -8,7 +8,7 @@ from testing.cluster import STEADY, wait_equal
 from testing.contexts import in_multi, in_script
 from testing.resp import RespError, encode, error_of, ok
 from testing.server import FAULTS
-from testing.upgrades import HOLD, LEVEL, RELEASED_LEVEL
+from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -325,7 +325,7 @@ def test_coroutines_and_imitated_views_write_alike_on_all_nodes(cluster):
     wait_equal(cluster.servers)
 
 
-@pytest.mark.parametrize("level", [RELEASED_LEVEL, LEVEL])
+@pytest.mark.parametrize("level", [BASE_LEVEL, LEVEL])
 def test_noscript_has_the_text_of_redis_unless_an_older_node_may_apply_it(start_node, level):
     whole, call = "NOSCRIPT No matching script. Please use EVAL.", ("EVALSHA", "0" * 40, 0)
     client = start_node({HOLD: level}).client()

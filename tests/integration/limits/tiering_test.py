@@ -20,7 +20,7 @@ from testing.server import FAULTS, REAL_FAULTS, REPORT_UNKNOWN, Server
 from testing.shards import key_slot
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.suites import slow_except
-from testing.upgrades import HOLD, RELEASED, RELEASED_LEVEL
+from testing.upgrades import BASE_LEVEL, HOLD, RELEASED, RELEASED_LEVEL
 from testing.wait import wait_until
 
 MB = 1 << 20
@@ -208,7 +208,7 @@ def test_the_quota_of_a_protected_queue_counts_the_tier(start_node, maxmemory):
 
 
 def test_a_logged_script_names_the_tier_only_once_all_members_can(start_node):
-    node = start_node(TIERED | {HOLD: RELEASED_LEVEL, "raft.fsync": "no"})
+    node = start_node(TIERED | {HOLD: BASE_LEVEL, "raft.fsync": "no"})
     for i in range(8):
         node.command("SETRANGE", f"large:{i}", 2 * MB - 100, "x")
     wait_condition(node, "tier-full")

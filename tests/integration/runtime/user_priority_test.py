@@ -8,7 +8,7 @@ from testing.exposition import scrape, value
 from testing.ports import free_port
 from testing.resp import error_of, ok
 from testing.server import ConfiguredServer
-from testing.upgrades import HOLD, RELEASED_LEVEL
+from testing.upgrades import BASE_LEVEL, HOLD
 from testing.wait import wait_until
 
 BATCH = ("batch", "on", ">pw", "~*", "+@all")
@@ -116,7 +116,7 @@ def test_the_priority_is_replicated(start_cluster):
 def test_the_rule_waits_for_its_feature_level(tmp_path):
     file = tmp_path / "users.acl"
     file.write_text(f"user {' '.join(BATCH)} priority=low\n")
-    node = ConfiguredServer(f"aclfile {file}\n", {HOLD: RELEASED_LEVEL}).start()
+    node = ConfiguredServer(f"aclfile {file}\n", {HOLD: BASE_LEVEL}).start()
     assert priority_of_batch(node) == b"normal"
     wait_until("the node reports it", lambda: "users-not-in-force" in node.conditions())
     for command in (("SETUSER", "batch", "priority=low"), ("SETUSER", "batch", "resetpriority"), ("LOAD",)):
