@@ -30,7 +30,7 @@ def shard_status(server):
 
 
 def raft_address(server):
-    return f"127.0.0.1:{server.raft_port}"
+    return f"{server.host}:{server.raft_port}"
 
 
 def start_uninitialized(servers):

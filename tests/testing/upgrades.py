@@ -11,8 +11,16 @@ HOLD = "raft.feature-level-max"
 BASE_LEVEL = 3  # The level of version 0.12.
 RELEASED_LEVEL = 4  # The level of version 0.13, which is the last release.
 LEVEL = 5  # The level of kiwi-server.
-CHECKOUT = paths.ROOT / ".cache" / "last-release"  # deps/last_release.sh builds it.
-RELEASED = CHECKOUT / "build" / "src" / "kiwi-server"
+VERSIONS = ("0.9", "0.10", "0.11", "0.12", "0.13")  # All releases.
+BUILDS = paths.ROOT / ".cache" / "releases"  # deps/releases.sh builds them.
+CHECKOUT = BUILDS / VERSIONS[-1]
+
+
+def released(version):
+    return BUILDS / version / "build" / "src" / "kiwi-server"
+
+
+RELEASED = released(VERSIONS[-1])
 
 
 def next_build():

@@ -13,11 +13,11 @@ from manifests import CHART
 from testing import certificates, paths
 from testing.ctl import succeeded
 from testing.resp import as_dict
+from testing.upgrades import CHECKOUT
 from testing.wait import wait_until
 
 SECONDS = 300
 PAUSE_SECONDS_MAX = 2  # The longest interruption of writes that a planned change may cause.
-LAST_RELEASE = paths.ROOT / ".cache" / "last-release"
 SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "metrics-token": "t0ken"}
 # Several releases share three small machines.
 CROWDED = "antiAffinity=preferred,resources.requests.cpu=10m,resources.requests.memory=64Mi"
@@ -53,13 +53,13 @@ class Release(contextlib.ExitStack):
         print(time.strftime("%T", time.gmtime()), self.api.name, text, flush=True)
 
     def image(self, last_release=False):
-        name, *folders = (("kiwi-last-release", LAST_RELEASE, LAST_RELEASE / "build") if last_release
+        name, *folders = (("kiwi-last-release", CHECKOUT, CHECKOUT / "build") if last_release
                           else ("kiwi", paths.ROOT, paths.build_dir))
         return self.api.kubernetes.image(name, functools.partial(images.kiwi_files, *folders))
 
     def _chart(self, values, last_release=False):
         repository, _, tag = self.image(last_release).rpartition(":")
-        chart = LAST_RELEASE / CHART.relative_to(paths.ROOT) if last_release else CHART
+        chart = CHECKOUT / CHART.relative_to(paths.ROOT) if last_release else CHART
         return "kiwi", chart, f"--set=image.repository={repository},image.tag={tag},{values}"
 
     def install(self, values, *flags, last_release=False):
