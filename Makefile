@@ -13,9 +13,6 @@ SUITE =
 EXCEPT =
 BACKEND =
 DATE = $(shell git log -1 --format=%cs)
-ifeq ($(origin NAME),command line)
-$(error NAME= has been replaced by targets such as bench-cache, and by `make verify SUITE=...`. `make` lists them)
-endif
 MAKEFLAGS += --no-print-directory
 
 CONFIGURE = cmake --log-level=WARNING >/dev/null --preset

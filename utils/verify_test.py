@@ -90,11 +90,6 @@ def test_the_number_of_jobs_respects_a_processor_quota(tmp_path, files, limited)
     assert int(count) == (1 if limited else int(subprocess.check_output("nproc", env=ENVIRONMENT)))
 
 
-def test_a_former_parameter_is_refused(checkout):
-    done = make("verify", "NAME=one", folder=checkout)
-    assert done.returncode != 0 and "SUITE=" in done.stderr and not results(done.stdout)
-
-
 @pytest.mark.static
 def test_no_suite_is_named_like_a_folder_of_tests():
     """The folder `fuzz` is the exception, because it has no other members than the suite."""
@@ -113,7 +108,7 @@ def test_each_step_is_valid_and_each_suite_has_a_nightly_job():
 def test_every_mentioned_target_and_suite_exists():
     # A mention is quoted, or is a command on a line of its own.
     mention = re.compile(r"(?:`|^ *(?:RUN |stage .* )?(?=make [\w-]+(?: +[A-Z#].*)?$))"
-                         r"make\s+([a-z][\w-]*)(?:\s+(?:NAME|SUITE)=([\w/-]+))?", re.M)
+                         r"make\s+([a-z][\w-]*)(?:\s+SUITE=([\w/-]+))?", re.M)
     files = [path for path in ROOT.glob("*") if path.is_file()]
     for folder in (".ci", ".github", "conf", "deps", "docs", "examples", "src", "tcl-compat", "tests", "utils"):
         files += [path for path in (ROOT / folder).rglob("*") if path.is_file() and path.suffix != ".pyc"]

@@ -423,14 +423,7 @@ std::vector<std::string> Loader::Warnings() const {
   std::vector<std::string_view> ignored;
   for (size_t i = 0; i < Options().size(); ++i) {
     const OptionSpec& row = Options()[i];
-    if (!row.Has(kNoEffect) || places_[i].empty()) continue;
-    if (row.Has(kRedis)) {
-      ignored.push_back(row.name);
-    } else {
-      warnings.push_back(
-          fmt::format("this option is obsolete, and has no effect option={} note=\"{}\"",
-                      row.full_name, row.doc));
-    }
+    if (row.Has(kNoEffect) && !places_[i].empty()) ignored.push_back(row.name);
   }
   if (!ignored.empty()) {
     warnings.push_back(fmt::format(

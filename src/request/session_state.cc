@@ -74,7 +74,7 @@ void Login::SetUser(acl::AclUserRef user, uint64_t as_of) {
   user_as_of_ = as_of;
   unrestricted_as_of_ =
       !provisional_ && authenticated() && user_->permissions.unrestricted() ? as_of : 0;
-  priority_table_ = services_.settings->PriorityTableOf(user_->name, user_->rules.priority);
+  priority_table_ = connection::ClientSettings::PriorityTableOf(user_->rules.priority);
 }
 
 bool Login::Refresh() {

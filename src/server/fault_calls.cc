@@ -41,7 +41,6 @@ struct FaultsToClear {
 constexpr rpc::Method<FaultRequest, FaultConfirmation> kPrepareFault{"faults.prepare", 2s};
 // The fault may block the reply, so the caller hardly waits for it.
 constexpr rpc::Method<uint64_t> kBeginFault{"faults.begin", 200ms};
-// Not a notice, because version 0.12 would log each one as an unknown message.
 constexpr rpc::Method<FaultConfirmation> kFaultConfirmed{"faults.confirmed", 1s};
 constexpr rpc::Method<FaultsToClear, uint64_t> kClearFaults{"faults.clear", 2s};
 constexpr rpc::Method<rpc::Nothing, std::vector<ActiveFault>> kListFaults{"faults.list", 1s};
@@ -106,9 +105,6 @@ Result<Reply> FaultCalls::Ask(raft::NodeId target, const rpc::Method<Request, Re
   if (reply.ok()) return reply;
   const std::string name = membership.NameOf(target);
   switch (const StatusCode code = reply.status().code()) {
-    case StatusCode::kConfig:
-      return Status(code,
-                    name + " runs a version that accepts FAULT commands only from its own clients");
     case StatusCode::kNetwork:
       return Status(code, name + " cannot be reached; it is down, or cut off from this node");
     case StatusCode::kUnknownOutcome:

@@ -55,7 +55,7 @@ class FaultCalls {
   struct Listing {
     // For a silent member, those that it had when it last answered or confirmed a fault.
     std::vector<ActiveFault> faults;
-    std::vector<raft::NodeId> silent;  // Unreachable, not running, or of an older version.
+    std::vector<raft::NodeId> silent;  // Unreachable, or not running.
   };
   // Lists the faults of the other members, by node and id.
   Listing ListOthers() KIWI_EXCLUDES(mu_);

@@ -98,8 +98,7 @@ void ReplyFaults(Context& ctx, const server::FaultCalls::Listing& listing) {
     ctx.reply.Integer(each.left_ms);
   }
   for (const uint64_t node : listing.silent) {
-    ReplyMap(ctx.reply,
-             {{"node", node}, {"error", "it does not answer in time, or runs an older version"}});
+    ReplyMap(ctx.reply, {{"node", node}, {"error", "it does not answer in time"}});
   }
 }
 

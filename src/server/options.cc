@@ -384,11 +384,8 @@ void BindSettings(Config* config, Server* server) {
   config->Follow(acl::UserRows, [parts](const auto& o) { parts->cluster_users.SetOptions(o); });
   config->Follow(connection::ClientRows,
                  [parts](const auto& o) { parts->client_settings.SetOptions(o); });
-  config->Follow(connection::PriorityRows, [parts](const auto& o) {
-    parts->client_settings.SetDefaultPriorities(o);
-    // Make sessions reload their ACL user, because they cache its default priority.
-    parts->users.Touch();
-  });
+  config->Follow(connection::PriorityRows,
+                 [parts](const auto& o) { parts->client_settings.SetDefaultPriorities(o); });
   config->OnChange(membership::MemberRows,
                    [parts](const auto& o) { parts->membership.SetOptions(o); });
   config->Follow(memory::AccountRows,

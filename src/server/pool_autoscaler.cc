@@ -359,11 +359,6 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
           "Shrink the event loops when fewer connections than this wait. Lower values keep "
           "threads longer.")
           .Below("runtime.scaling.network-queue-high"),
-      // Files that --print-config of version 0.12 has written contain these two options.
-      Int("runtime.scaling.network-delay-high-us", {}, "2000", 1, kIntMax,
-          config::kNoEffect | kTestOnly, "Replaced by grow-busy-percent."),
-      Int("runtime.scaling.network-delay-low-us", {}, "1500", 0, kIntMax,
-          config::kNoEffect | kTestOnly, "Replaced by shrink-busy-percent."),
       Int("runtime.scaling.storage-increment", &o.scaler.storage.grow_by, kFromField, 1, 64,
           kMutable, "Number of storage workers added at a time."),
       Int("runtime.scaling.storage-decrement", &o.scaler.storage.shrink_by, kFromField, 1, 64,

@@ -1,9 +1,6 @@
 #include "clients/connection/client_settings.h"
 
-#include <spdlog/fmt/fmt.h>
-
 #include <algorithm>
-#include <optional>
 #include <utility>
 
 namespace kiwi::connection {
@@ -12,15 +9,10 @@ using scheduler::Priority;
 
 namespace {
 
-std::optional<Priority> PriorityNamed(std::string_view name) {
-  if (name == "high") return Priority::kHigh;
-  if (name == "normal") return Priority::kNormal;
-  if (name == "low") return Priority::kLow;
-  return std::nullopt;
-}
-
 void ToPriority(const config::Value& value, Priority* priority) {
-  *priority = PriorityNamed(value.text).value_or(Priority::kNormal);
+  *priority = value.text == "high"  ? Priority::kHigh
+              : value.text == "low" ? Priority::kLow
+                                    : Priority::kNormal;
 }
 
 }  // namespace
@@ -81,18 +73,6 @@ void ClientSettings::SetDefaultPriorities(const PriorityOptions& options) {
   fill(priorities_[0], options.others, Priority::kHigh);
   for (size_t level = 0; level < scheduler::kPriorityCount; ++level)
     fill(priorities_[1 + level], static_cast<Priority>(level), static_cast<Priority>(level));
-  MutexLock lock(mu_);
-  user_priorities_.clear();
-  for (size_t i = 0; i + 1 < options.users.size(); i += 2)
-    user_priorities_[options.users[i]] =
-        PriorityNamed(options.users[i + 1]).value_or(Priority::kNormal);
-}
-
-size_t ClientSettings::PriorityTableOf(std::string_view user, std::optional<Priority> rule) const {
-  if (rule) return 1 + static_cast<size_t>(*rule);
-  MutexLock lock(mu_);
-  const auto it = user_priorities_.find(user);
-  return it == user_priorities_.end() ? 0 : 1 + static_cast<size_t>(it->second);
 }
 
 config::Rows ClientRows(ClientOptions& o) {
@@ -147,9 +127,6 @@ config::Rows PriorityRows(PriorityOptions& o) {
             "Commands that run with high priority on connections that have not set one."),
       Words("runtime.priority.low-commands", &o.low_commands, "keys scan", kMutable,
             "Commands that run with low priority on connections that have not set one."),
-      Words("runtime.priority.user-priorities", &o.users, "", kMutable,
-            "Deprecated: use the ACL rule priority=. Pairs of a user and a priority, such as "
-            "'default low'. A pair acts like that rule on this node, unless the user has one."),
   };
 }
 
@@ -162,15 +139,6 @@ std::vector<config::Conflict> FindConflicts(const PriorityOptions& options) {
       if (commands::CommandTable::Get().FindByName(name) == nullptr)
         conflicts.push_back({option, "there is no command '" + name + "'"});
     }
-  }
-  // The user names are not checked for existence, because the users may be created later.
-  constexpr std::string_view kUsers = "runtime.priority.user-priorities";
-  if (options.users.size() % 2 != 0)
-    conflicts.push_back({kUsers, "needs pairs of a user's name and a priority"});
-  for (size_t i = 1; i < options.users.size(); i += 2) {
-    if (PriorityNamed(options.users[i])) continue;
-    conflicts.push_back(
-        {kUsers, fmt::format("the priority {} is not high, normal or low", options.users[i])});
   }
   return conflicts;
 }

@@ -6,14 +6,10 @@
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
-#include <functional>
-#include <map>
 #include <optional>
 #include <string>
-#include <string_view>
 #include <vector>
 
-#include "base/mutex.h"
 #include "base/scheduler/priority.h"
 #include "commands/core/command.h"
 #include "commands/core/session_view.h"
@@ -43,9 +39,6 @@ struct PriorityOptions {
   scheduler::Priority others = scheduler::Priority::kNormal;
   std::vector<std::string> high_commands;
   std::vector<std::string> low_commands;
-  // Alternating ACL user names and priorities. A pair acts like the rule "priority=" for a user who
-  // has no such rule.
-  std::vector<std::string> users;
 };
 
 config::Rows PriorityRows(PriorityOptions& o);
@@ -79,11 +72,12 @@ class ClientSettings {
   }
 
   // Applies the options, which must have passed FindConflicts.
-  void SetDefaultPriorities(const PriorityOptions& options) KIWI_EXCLUDES(mu_);
+  void SetDefaultPriorities(const PriorityOptions& options);
   // Returns the index of an ACL user's priority table, to be passed to the two methods below.
   // `rule` is the priority in the user's rules.
-  size_t PriorityTableOf(std::string_view user, std::optional<scheduler::Priority> rule) const
-      KIWI_EXCLUDES(mu_);
+  static size_t PriorityTableOf(std::optional<scheduler::Priority> rule) {
+    return rule ? 1 + static_cast<size_t>(*rule) : 0;
+  }
   // Returns the priority of a command on a connection that has not used CLIENT PRIORITY.
   scheduler::Priority DefaultPriority(const commands::Command& command, size_t table) const {
     return priorities_[table].of_command[static_cast<size_t>(command.id)].load(kRelaxed);
@@ -100,7 +94,6 @@ class ClientSettings {
   }
 
  private:
-  using UserPriorities = std::map<std::string, scheduler::Priority, std::less<>>;
   static constexpr auto kRelaxed = std::memory_order_relaxed;
 
   struct PriorityTable {
@@ -134,8 +127,6 @@ class ClientSettings {
   // ACL users with a priority use table 1 + its level. All other users use table 0.
   std::array<PriorityTable, 1 + scheduler::kPriorityCount> priorities_;
   std::atomic<commands::ReadConsistency> default_consistency_{commands::ReadConsistency{}};
-  mutable Mutex mu_;
-  UserPriorities user_priorities_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::connection

@@ -85,8 +85,8 @@ class AclUsers final : public keyspace::MetadataListener {
 
   // Returns a number that increases whenever any user changes. Never 0.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
-  // Forces sessions to look up their user again. Call it after changing a per-user setting that is
-  // stored elsewhere, such as user-priorities.
+  // Forces sessions to look up their user again. Every change of a user calls it, so that no
+  // session keeps outdated rules.
   void Touch() { version_.fetch_add(1); }
 
   // Returns null if there is no such user.

@@ -45,11 +45,6 @@ def test_unsafe_values_are_refused(release, installed, refused):
     assert release.api.get("StatefulSet", "kiwi")["metadata"]["generation"] == 1
 
 
-def test_pods_of_the_last_release_are_not_scaled_down(release):
-    release.install(f"{PENDING},replicas=5", last_release=True)
-    assert "Finish the upgrade first" in refusal(release.try_upgrade("replicas=3"))
-
-
 def test_a_rendered_chart_cannot_give_up_its_shards(release):
     values = f"{PENDING},{release.own_secret()}"
     succeeded(release.try_apply(f"{values},shards=2"))

@@ -108,8 +108,6 @@ def test_rendered_manifests_upgrade_the_last_release(release, replicas):
     release.settle(replicas)
     before = release.uids()
     with release.under_load("applying the new chart and image", planned=replicas > 1):
-        if replicas == 1:
-            release.api.kubectl("delete", "statefulset", "kiwi", "--cascade=orphan")
         succeeded(release.try_apply(values))
         release.settle(replicas)
     assert not before & release.uids()

@@ -112,11 +112,6 @@ def test_an_application_can_depend_on_two_clusters(tmp_path):
     assert carts["spec"]["template"]["spec"]["imagePullSecrets"] == [{"name": "a"}, {"name": "b"}]
     assert len(set(re.findall(r"kiwi/default/shop[\w/-]*", str(objects)))) == 4, "each shard is a job of Prometheus"
 
-    as_with_0_11 = {"carts": {"existingSecret": "own"}}
-    assert "carts.nameOverride=kiwi" in helm("template", "shop", tmp_path, values=as_with_0_11).stderr
-    assert ("StatefulSet", "shop-kiwi") in render(as_with_0_11, "--set=carts.nameOverride=kiwi", release="shop",
-                                                  chart=tmp_path)
-
 
 @with_helm
 @pytest.mark.parametrize("values, name", [({"nameOverride": "db"}, "shop-db"), ({"fullnameOverride": "db"}, "db")])

@@ -486,10 +486,9 @@ def test_a_new_cluster_never_lifts_the_limits_of_its_default_user(tmp_path):
     wait_until("the cluster has its users", settled)
 
 
-def test_requests_get_the_priority_of_their_user(start_node):
-    node = start_node({"runtime.priority.user-priorities": "batch low"})
+def test_requests_get_the_priority_of_their_user(node):
     admin = node.client()
-    assert admin.command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all") == "OK"
+    assert admin.command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all", "priority=low") == "OK"
     admin.command("CLIENT", "PRIORITY", "high")
 
     def low_requests():
@@ -502,7 +501,7 @@ def test_requests_get_the_priority_of_their_user(start_node):
             for _ in range(20):
                 client.command("GET", "a")
             assert low_requests() - before == wanted
-        assert admin.command("CONFIG", "SET", "runtime.priority.user-priorities", "") == "OK"
+        assert admin.command("ACL", "SETUSER", "batch", "resetpriority") == "OK"
         batch.command("GET", "a")
         before = low_requests()
         for _ in range(20):

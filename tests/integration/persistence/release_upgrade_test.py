@@ -2,19 +2,15 @@
 
 golden_test.py covers the files of that release. These tests add its messages, and the state of members and shards.
 """
-import contextlib
 import runpy
-import shutil
 
 import pytest
 
-from golden_files import OUTDATED, assert_data
 from testing import paths
 from testing.cluster import wait_equal
 from testing.ctl import ctl, succeeded
 from testing.mixed_load import MixedLoad
-from testing.resp import as_dict, error_of, ok
-from testing.server import REAL_FAULTS, Server
+from testing.resp import ok
 from testing.shards import SLOTS
 from testing.upgrades import CHECKOUT, HOLD, LEVEL, RELEASED, RELEASED_LEVEL, feature_level, restart_with
 from testing.wait import wait_until
@@ -92,28 +88,3 @@ def test_slots_migrate_between_the_builds(start_shards):
     assert [int(shards.command("GET", number)) for number in range(200)] == list(range(200))
     for cluster in shards.clusters:
         wait_equal(cluster.servers)
-
-
-def test_a_node_of_the_last_release_gets_no_fault_through_another(start_cluster):
-    cluster = start_cluster(REAL_FAULTS, binary=RELEASED)
-    new, old, _ = cluster.servers
-    restart_with(new, paths.kiwi_server())
-    cluster.wait_serving()
-    wait_until("the nodes are connected", lambda: "runs a version that accepts" in error_of(
-        new.command("FAULT.INJECT", "crash", "NODE", old.id)))
-    assert old.command("FAULT.LOG") == []
-    assert [as_dict(entry)["node"] for entry in new.command("FAULT.LIST")] == [2, 3]
-
-
-def test_writes_of_version_0_11_need_a_checkpoint_under_the_last_release(tmp_path):
-    golden = OUTDATED / "segments-killed"
-    node = Server(folder=shutil.copytree(golden / "data", tmp_path / "data"), binary=RELEASED)
-    with contextlib.closing(node.start()):
-        wait_until("the level rises", lambda: feature_level(node) == RELEASED_LEVEL)
-        node.kill()
-        node.binary = paths.kiwi_server()
-        assert "run kiwi-ctl checkpoint" in node.refused_start()
-        node.binary = RELEASED
-        ok(node.start().command("RAFT.CHECKPOINT"))
-        restart_with(node, paths.kiwi_server())
-        assert_data(node, golden)

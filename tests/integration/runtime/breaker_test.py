@@ -558,7 +558,7 @@ def test_backpressure_is_reported(start_node):
 
 @pytest.mark.smoke
 def test_user_priority_overrides_command_priority(start_node):
-    """user-priorities sets the level of all the user's commands, even high ones, and limits CLIENT PRIORITY."""
+    """The rule priority= sets the level of all the user's commands, even high ones, and limits CLIENT PRIORITY."""
     node = start_node({"runtime.priority.high-commands": "get"})
     operator = node.client()
     operator.command("CLIENT", "PRIORITY", "normal")
@@ -575,11 +575,7 @@ def test_user_priority_overrides_command_priority(start_node):
                 if int(after[f"requests_{level}"]) - int(before[f"requests_{level}"]) >= 20]
 
     assert levels_of("GET", "k") == ["high"] and levels_of("SET", "k", 1) == ["normal"]
-    wrong = operator.command("CONFIG", "SET", "runtime.priority.user-priorities", "default")
-    assert "needs pairs" in wrong, wrong
-    wrong = operator.command("CONFIG", "SET", "runtime.priority.user-priorities", "default fast")
-    assert "the priority fast is not" in wrong, wrong
-    assert operator.command("CONFIG", "SET", "runtime.priority.user-priorities", "default low") == "OK"
+    assert operator.command("ACL", "SETUSER", "default", "priority=low") == "OK"
     assert levels_of("GET", "k") == ["low"] and levels_of("SET", "k", 1) == ["low"]
     assert client.command("CLIENT", "PRIORITY", "high") == "OK"
     assert levels_of("SET", "k", 1) == ["low"]

@@ -49,11 +49,6 @@ def test_a_rewrite_keeps_the_aliases_and_an_explicit_scheduling():
     assert option(node.start(), "runtime.priority.scheduling") == "strict"
 
 
-def test_the_thresholds_of_loop_delay_only_cause_a_warning():
-    node = ConfiguredServer("[runtime.scaling]\nnetwork-delay-high-us = 2000\nnetwork-delay-low-us = 1500\n").start()
-    assert re.search("obsolete.*network-delay-high-us.*grow-busy-percent", node.log.read_text())
-
-
 def test_a_mistyped_key_is_not_blamed_on_its_section():
     refusal = ConfiguredServer(TEXT.replace("retention_period_sec =", "retention =")).refused_start()
     assert "[raft.metrics] retention: unknown key" in refusal

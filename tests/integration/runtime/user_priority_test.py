@@ -61,14 +61,13 @@ def test_the_ceiling_applies_from_the_login_on(metered, login):
 
 
 def test_open_connections_follow_their_user(metered):
-    ok(metered.command("CONFIG", "SET", "runtime.priority.user-priorities", "batch normal"))
     ok(metered.command("ACL", "SETUSER", *BATCH, "priority=high"))
     job = metered.client()
     ok(job.command(*AUTH))
     job_id = job.command("CLIENT", "ID")
     assert served_as(metered, job, [("PING",)] * 20) == "high"
-    ok(metered.command("ACL", "SETUSER", "batch", "resetpriority"))
-    wait_until("the idle client shows the option's priority", lambda: listed(metered, job_id) == "normal")
+    ok(metered.command("ACL", "SETUSER", "batch", "priority=normal"))
+    wait_until("the idle client shows the new priority", lambda: listed(metered, job_id) == "normal")
     assert served_as(metered, job) == "normal"
     ok(job.command("CLIENT", "PRIORITY", "low"))
     assert served_as(metered, job) == "low"

@@ -206,8 +206,8 @@ def test_a_query_does_not_touch_keys_for_a_client_that_forbids_it(start_shards):
 
 
 def test_a_query_has_the_priority_of_its_user_on_all_shards(start_shards):
-    shards = start_filled(start_shards, 20, args=STEADY | {"runtime.priority.user-priorities": "batch low"})
-    ok(shards.leader(0).command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all"))
+    shards = start_filled(start_shards, 20, args=STEADY)
+    ok(shards.leader(0).command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all", "priority=low"))
     with shards.leader(0).client() as client, shards.leader(1).client() as other:
         ok(client.command("AUTH", "batch", ""))
         before = int(info(other, "runtime")["requests_low"])

@@ -20,17 +20,13 @@ newer values as in (.Values.dashboards).enabled, which tolerates a missing paren
 {{- end }}
 
 {{/* Refuses to rename a running release, which would replace its cluster with an empty one. The label helm.sh/chart
-tells several aliases in one release apart. The objects of chart 0.11 lack it. */}}
+tells several aliases in one release apart. */}}
 {{- define "kiwi.checkName" -}}
-{{- /* Rendered manifests can upgrade a release only with existingSecret. */}}
-{{- if and (ne .Chart.Name "kiwi") .Values.existingSecret (not (or .Values.nameOverride .Values.fullnameOverride (include "kiwi.seesCluster" .))) }}
-{{- fail (printf "chart 0.11 ignored the alias, and new names would start an empty cluster: set %s.nameOverride=kiwi if chart 0.11 installed this release, and otherwise %s.nameOverride=%s" .Chart.Name .Chart.Name (include "kiwi.appName" .)) }}
-{{- end }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $selector := .spec.selector.matchLabels | default dict }}
 {{- $app := get $selector "app.kubernetes.io/name" }}
 {{- $chart := dig "labels" "helm.sh/chart" "" .metadata }}
-{{- $ours := ternary (eq $app "kiwi") (regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) $chart) (empty $chart) }}
+{{- $ours := regexMatch (printf "^%s-[0-9]+[.]" $.Chart.Name) $chart }}
 {{- if and $ours (eq (get $selector "app.kubernetes.io/instance") $.Release.Name) (eq (get $selector "app.kubernetes.io/component") "server") }}
 {{- if or (ne .metadata.name (include "kiwi.name" $)) (ne $app (include "kiwi.appName" $)) }}
 {{- fail (printf "a release cannot change its names: set nameOverride=%s and fullnameOverride=%s" $app .metadata.name) }}
@@ -302,13 +298,8 @@ maxmemory {{ . }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.name" .) }}
 {{- $old := int .spec.replicas }}
 {{- $new := int $.Values.replicas }}
-{{- $lastToUpdate := lookup "v1" "Pod" $.Release.Namespace (print .metadata.name "-0") | default .spec.template }}
-{{- $server := toJson $lastToUpdate.spec.containers }}
-{{- $waits := and (contains "KIWI_RAFT_SHUTDOWN_WAIT" $server) (not (contains (print $.Values.image.repository ":0.11") $server)) }}
 {{- if ne (contains "raft.host-pattern" (toJson .spec.template)) (gt $new 1) }}
 {{- fail (printf "cannot scale from %d to %d: a release cannot change between a single node and a cluster. Install a second release, and copy the data with kiwi-ctl import" $old $new) }}
-{{- else if and (lt 1 $new) (lt $new $old) (not $waits) }}
-{{- fail (printf "cannot scale from %d to %d while pods of the chart 0.11 run, or its image, because they stop regardless of the quorum. Finish the upgrade first" $old $new) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -5,7 +5,6 @@
 DNS may still give them its old address. Unlike minReadySeconds, a delay of the stop also holds for a drain. */ -}}
 {{- $redirects := and (gt (int .Values.replicas) 1) (contains "cluster-enabled yes" (include "kiwi.conf" .)) -}}
 {{- $delay := ternary 30 5 $redirects -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kiwi.shardName" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -25,8 +24,7 @@ spec:
   selector:
     matchLabels:
       {{- include "kiwi.serverLabels" . | nindent 6 }}
-    {{- /* A single node from the chart 0.11 keeps its selector. */}}
-    {{- if and (eq (int .Values.replicas) 1) (or (not $running) (dig "spec" "selector" "matchExpressions" "" $running)) }}
+    {{- if eq (int .Values.replicas) 1 }}
     # A selector is immutable, so this term makes the API server refuse a change between a single node and a cluster.
     matchExpressions:
       - {key: app.kubernetes.io/instance, operator: Exists}
