@@ -244,6 +244,7 @@ Result<Node> StartNode(const LocalClusterOptions& options, size_t index) {
                                    "--metrics.port",
                                    std::to_string(port + kMetricsPortAbove)};
   if (!options.extra) args.insert(args.end(), {"--raft.initial-members", Members(options, index)});
+  if (!options.extra && options.shards == 0) args.insert(args.end(), {"--raft.bootstrap", "yes"});
   args.insert(args.end(), options.server_args.begin(), options.server_args.end());
   const pid_t parent = getpid();
   const pid_t child = fork();

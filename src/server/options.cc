@@ -268,9 +268,8 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   const membership::MemberOptions& member = options->member;
   const acl::UserOptions users = config.Read(acl::UserRows);
   raft::Member self = options->engine.self;
-  options->peers = membership::MakePeers(member, self);
+  options->peers = membership::MakePeers(member, self, options->engine.cache_mode());
   options->peers.sets_users = !users.password.empty() || users.lists_users();
-  options->peers.cache = options->engine.cache_mode();
   KIWI_ASSIGN_OR_RETURN(
       self.id, membership::ReadOwnId(options->engine.dir, options->engine.cache_mode(), self.id));
   options->engine.node.core.id = options->audit.node_id = self.id;

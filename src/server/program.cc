@@ -257,6 +257,11 @@ int CheckConfig(const config::CommandLine& line) {
     std::fflush(stdout);
   }
   if (const Status s = FindAllErrors(config.get(), errors); !s.ok()) return Fail(s);
+  const Result<ServerOptions> options = CheckedServerOptions(*config, errors);
+  if (options.ok() && options->member.bootstrap == "auto" &&
+      !options->member.initial_members.empty() && !options->peers.bootstrap) {
+    std::puts("if none of the initial members has data, they wait for kiwi-ctl create");
+  }
   std::puts("the configuration is valid");
   return 0;
 }

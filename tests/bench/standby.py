@@ -71,7 +71,7 @@ def main():
     members = ",".join(f"{i}@{address(NEAR)}:{RAFT_PORTS + i}" for i in (1, 2, 3))
     ratios = []
     with contextlib.closing(Network(1, options.round_trip_ms)) as network:
-        voters = [Node(NEAR, i, {"raft.initial-members": members}) for i in (1, 2, 3)]
+        voters = [Node(NEAR, i, {"raft.initial-members": members, "raft.bootstrap": "yes"}) for i in (1, 2, 3)]
         with running(voters):
             leader = next(node for node in voters if node.leads())
             for _ in range(options.rounds):

@@ -68,7 +68,7 @@ class Cluster:
         """Starts all members, waits until they are ready and know that of each other, and returns self."""
         for node in self.servers:
             node.start(wait=False)
-        if len(self.nodes) == 1 or self.servers[0].args.get("raft.bootstrap") == "no":
+        if len(self.nodes) == 1 or self.servers[0].args.get("raft.bootstrap", "yes") != "yes":
             create(self.servers)
         for node in self.servers:
             node.wait_ready()

@@ -1,5 +1,9 @@
 """Finds the commands of a document, and compares their output with the output that it shows."""
+import os
 import re
+import subprocess
+
+PROMPT = "Type yes to continue: "
 
 
 def pattern(line):
@@ -11,6 +15,22 @@ def pattern(line):
 def shows(output, lines):
     """Returns true if the output has each of the lines."""
     return all(re.search(pattern(line), output, re.M) for line in lines)
+
+
+def run_as_shown(words, shown, **options):
+    """Runs a command, on a terminal if the lines `shown` answer a prompt. The CompletedProcess has all its output."""
+    options |= {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "check": False}
+    if PROMPT + "yes" not in shown:
+        return subprocess.run(words, stdin=subprocess.DEVNULL, **options)
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, b"yes\n")
+        done = subprocess.run(words, stdin=terminal, **options)
+        done.stdout = done.stdout.replace(PROMPT, PROMPT + "yes\n")  # The terminal would echo the answer.
+        return done
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
 
 
 def steps(text):

@@ -6,11 +6,11 @@ this module; the other commands run as they stand there.
 import collections
 import re
 import shlex
-import subprocess
 
 from testing import paths
+from testing.cluster import create
 from testing.ctl import ctl_command
-from testing.documents import pattern
+from testing.documents import pattern, run_as_shown
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import Server
@@ -80,6 +80,14 @@ class Machines:
         server.start(wait=False, command=[server.binary, folder / "real.conf", *words,
                                           "--enable-debug-command", "yes"])
 
+    def start_cluster(self, size=3):
+        """Starts the first machines, creates their cluster, and waits until they admit clients."""
+        for machine in range(1, size + 1):
+            self.start(machine)
+        create([self.servers[1]])
+        for server in self.servers.values():
+            server.wait_ready()
+
     def systemctl(self, machine, act, what):
         if act == "set-environment":
             self.environment[machine] = what.removeprefix("KIWI_ARGS=")
@@ -92,7 +100,7 @@ class Machines:
             if act != "stop":
                 self.start(machine)
 
-    def run(self, machine, command):
+    def run(self, machine, command, shown=()):
         words = shlex.split(self.translate(machine, command))
         if words[0] == "systemctl":
             return self.systemctl(machine, *words[1:]) or ""
@@ -104,8 +112,7 @@ class Machines:
             words = ctl_command(*words[1:], node=None if "--node" in words else self.servers[machine])
         elif words[0] == "redis-cli":
             words = [paths.reference("redis-cli"), "-p", str(self.servers[machine].port), *words[1:]]
-        done = subprocess.run(words, capture_output=True, text=True, timeout=SECONDS, check=False)
-        return done.stdout + done.stderr
+        return run_as_shown(words, shown, timeout=SECONDS).stdout
 
     def ask(self, machine, *command):
         return ok(self.servers[machine].command(*command))
@@ -116,7 +123,7 @@ def follow(machines, section, machine, command, shown):
     said = [""]
 
     def agrees():
-        said[0] = machines.run(machine, command)
+        said[0] = machines.run(machine, command, shown)
         return all(re.search(pattern(machines.translate(machine, line)), said[0], re.M) for line in shown)
     if command.startswith(LOOKS) and "--wait" not in command:
         try:

@@ -170,6 +170,8 @@ class Server:
             options |= {"port": 0, "tls-port": self.port, "tls-cluster": "yes", **certificates.node().server_args()}
             if "raft.port" in self.args and not any(name.startswith("raft.secret") for name in self.args):
                 options["tls.node-names"] = "127.0.0.1"
+        if "," in str(self.args.get("raft.initial-members")):
+            options["raft.bootstrap"] = "yes"  # The rules of identity must also hold for nodes that may bootstrap.
         words = [word for key, value in (options | self.args).items() for word in (f"--{key}", str(value))]
         return [str(self.binary), *words]
 

@@ -350,8 +350,9 @@ config::Rows MemberRows(MemberOptions& o) {
            "not need to update the list when the membership changes."),
       Enum("raft.bootstrap", &o.bootstrap, "auto", "auto|yes|no", 0,
            "yes: if all listed nodes are uninitialized, the one with the lowest id bootstraps a "
-           "new, empty cluster. no: they wait for kiwi-ctl create; sharded clusters require this. "
-           "auto: yes if raft.initial-members lists other nodes."),
+           "new, empty cluster, even if they have only lost their volumes. no: they wait for "
+           "kiwi-ctl create; sharded clusters require this. auto: no, except for a cache whose "
+           "raft.initial-members lists other nodes."),
       Text("raft.join", &o.join, "", kBasic,
            "Members of the cluster to join: host:port,… with their raft.port. An uninitialized "
            "node contacts them, and becomes a new member or replaces the member at its address."),
@@ -498,13 +499,16 @@ raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port) {
           .standby = o.standby};
 }
 
-identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self) {
+identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self, bool cache_mode) {
   const std::vector<raft::PeerAddress> members = ParseMembers(o.initial_members).value();
   const std::vector<Address> contacts = ParseList(o.join, &ParseContact).value();
   const std::optional<uint64_t> number = NumberInHost(o.host_pattern, o.announce_host);
   identity::Peers peers;
   peers.may_add = !contacts.empty() || number.has_value();
-  peers.bootstrap = o.bootstrap == "auto" ? members.size() > 1 : o.bootstrap == "yes";
+  peers.cache = cache_mode;
+  // Durable nodes that have lost their volumes look like new ones, so only the operator can tell
+  // whether an empty cluster is right. A cache is expected to come back empty.
+  peers.bootstrap = o.bootstrap == "auto" ? cache_mode && members.size() > 1 : o.bootstrap == "yes";
   peers.first = number.value_or(0) == 0;
   peers.cluster_enabled = o.cluster_enabled;
   peers.voters_max = o.voters_max;

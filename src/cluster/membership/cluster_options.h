@@ -70,7 +70,7 @@ Result<std::vector<raft::PeerAddress>> ParseMembers(std::string_view text);
 raft::Member MakeSelf(const MemberOptions& o, int port, int tls_port);
 // Returns the nodes that an uninitialized node contacts in order to join. The hosts of a NodeSet
 // are left out, because they change at run time.
-identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self);
+identity::Peers MakePeers(const MemberOptions& o, const raft::Member& self, bool cache_mode);
 // Returns the node id in the stored identity, or `configured` if none is stored. Returns kConfig if
 // `dir` belongs to another node.
 Result<raft::NodeId> ReadOwnId(const std::string& dir, bool cache_mode, raft::NodeId configured);

@@ -123,6 +123,14 @@ bool IsRunning(const raft::PeerLinkStats& link) {
   return link.connected || link.HeardWithin(kSilentMsMax);
 }
 
+// Returns the command that bootstraps a cluster from this node and the peers that it lists.
+std::string CreateCommand(const NodeView& self) {
+  std::string command = "kiwi-ctl create";
+  if (self.self.raft_port != 0) command += " " + AddressOf(self.self).ToString();
+  for (const Address& peer : self.peers.listed) command += " " + peer.ToString();
+  return command;
+}
+
 }  // namespace
 
 IdentityService::IdentityService(const LocalNode& local, raft::Calls* calls,
@@ -277,14 +285,18 @@ void IdentityService::UpdateGate(const NodeView& self) {
   if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
   local_.gate->Set(request::ClientGate::kIdentity, now);
-  if (now == logged_ || (now.state == logged_.state && now_ns - logged_ns_ < kConditionLogNs))
-    return;
+  const bool same_kind = now.state == logged_.state && now.advice == logged_.advice;
+  if (now == logged_ || (same_kind && now_ns - logged_ns_ < kConditionLogNs)) return;
   logged_ = now;
   logged_ns_ = now_ns;
   if (now.state == State::kServing) {
     KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", self.self.id);
   } else {
     KIWI_LOG(kWarn, "refusing clients state=\"{}\"", now.ToString());
+  }
+  if (now.advice == identity::Advice::kCreate) {
+    KIWI_LOG(kInfo, "if these nodes are new, create their cluster command=\"{}\"",
+             CreateCommand(self));
   }
 }
 

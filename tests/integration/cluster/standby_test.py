@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from testing import paths
-from testing.cluster import create, wait_condition
+from testing.cluster import wait_condition
 from testing.ctl import ctl, recover, refusal
 from testing.documents import headings
 from testing.resp import ok
@@ -47,8 +47,8 @@ def follow_section(machines, title):
 def machines(tmp_path):
     conf = Page(OPERATIONS.read_text()).conf.replace("initial-members", "standby = no\ninitial-members")
     machines = Machines(tmp_path, conf, count=6)
+    machines.start_cluster()
     for node in (1, 2, 3):
-        machines.start(node)
         file = tmp_path / str(node + 3) / "etc/kiwi/kiwi.conf"
         file.write_text(re.sub(r"standby = no\n.*\n", GUIDE.conf, file.read_text()))
     follow_section(machines, SET_UP)
@@ -88,8 +88,7 @@ def test_the_planned_switch_with_one_node_in_each_region(tmp_path):
     machines = Machines(tmp_path, conf)
     file = tmp_path / "4/etc/kiwi/kiwi.conf"
     file.write_text(re.sub(r"standby = no\n.*\n", GUIDE.conf, file.read_text()))
-    machines.start(1)
-    create([machines.servers[1]])
+    machines.start_cluster(1)
     wait_until("the voter serves", lambda: machines.servers[1].ask("SET", "key", "kept") == "OK")
     for title, *step in GUIDE.steps:
         if title in (SET_UP, ONE_NODE_EACH):

@@ -82,11 +82,8 @@ def test_a_new_command_waits_for_the_last_node(cluster, seed):
 
 def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
     machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
-    for machine in (1, 2, 3):
-        machines.start(machine)
+    machines.start_cluster()
     servers = list(machines.servers.values())
-    for server in servers:
-        server.wait_ready()
     builds = {PREPARE: paths.kiwi_server(), UPGRADE: next_build(), ROLL_BACK: paths.kiwi_server()}
     with MixedLoad(servers, seed) as load:
         for section in (PREPARE, UPGRADE, ROLL_BACK, UPGRADE, FINALIZE):

@@ -18,7 +18,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
-from testing.documents import headings, pattern, steps
+from testing.documents import headings, pattern, run_as_shown, steps
 from testing.resp import Client
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -46,7 +46,7 @@ class Reader:
         self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
         self.shells = []
 
-    def run(self, command):
+    def run(self, command, shown=()):
         translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|16003|1710[123])\b",
                             lambda m: m[1] + str(self.ports.get(int(m[2]), m[2])), command)
         if command.endswith("&"):
@@ -55,9 +55,8 @@ class Reader:
             out = self.folder / command.split()[-2]
             wait_until("it says something", lambda: out.exists() and out.stat().st_size > 0, SECONDS)
             return ""
-        done = subprocess.run(["bash", "-o", "pipefail", "-c", translated], cwd=self.folder, timeout=SECONDS,
-                              env=self.environment, text=True, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, check=False)
+        done = run_as_shown(["bash", "-o", "pipefail", "-c", translated], shown, cwd=self.folder, timeout=SECONDS,
+                            env=self.environment)
         if command == "redis-cli -p 6379 shutdown":
             self.redis.expect_exit(0)
         return done.stdout
@@ -66,7 +65,7 @@ class Reader:
         said = [""]
 
         def agrees():
-            said[0] = self.run(command)
+            said[0] = self.run(command, shown)
             return all(re.search(pattern(line), said[0], re.M) for line in shown)
         try:
             wait_until("", agrees, SECONDS if command.startswith(LOOKS) else 0, 0.2)

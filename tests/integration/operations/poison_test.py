@@ -386,7 +386,7 @@ def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
     machines = Machines(tmp_path, conf if size == 3 else alone)
     for machine in range(1, size + 1):
         machines.environment[machine] = "--fault.poison no"
-        machines.start(machine)
+    machines.start_cluster(size)
     nodes = list(machines.servers.values())
     wait_until("the cluster takes writes", lambda: nodes[0].ask("SET", "kept", "yes") == "OK")
     ok(nodes[0].command("SET", "poison:segfault", 1))

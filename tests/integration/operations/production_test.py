@@ -13,7 +13,7 @@ import subprocess
 
 from testing import paths
 from testing.cluster import Cluster
-from testing.documents import headings, pattern
+from testing.documents import headings, pattern, run_as_shown
 from testing.load_balancer import GUIDE, HAPROXY, LoadBalancer
 from testing.ports import free_port
 from testing.resp import Client, as_dict
@@ -65,11 +65,10 @@ class Site:
         return ["env", f"PATH={programs}:{os.environ['PATH']}", f"MACHINES={self.root}",
                 f"HOME={self.root}/{machine}", "bash", "-ec", STAND_INS + self.translate(machine, script)]
 
-    def run(self, machine, script):
+    def run(self, machine, script, shown=()):
         """Runs a script, of which only the last line may be a systemctl command. Returns a CompletedProcess."""
         script, _, service = script.partition("systemctl ")
-        done = subprocess.run(self.shell(machine, self.profiles[machine] + script), stdin=subprocess.DEVNULL, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=SECONDS, check=False)
+        done = run_as_shown(self.shell(machine, self.profiles[machine] + script), shown, timeout=SECONDS)
         if script.startswith(("set -a", "export")):
             self.profiles[machine] += script + "\n"
         if service and done.returncode == 0:
@@ -106,7 +105,7 @@ class Site:
         looks, said = command.startswith(LOOKS), [""]
 
         def agrees():
-            done = self.run(machine, command)
+            done = self.run(machine, command, shown)
             said[0] = done.stdout
             return (looks or done.returncode == 0) and all(re.search(pattern(line), said[0], re.M) for line in shown)
         try:

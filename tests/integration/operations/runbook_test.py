@@ -1,9 +1,16 @@
 """Follows docs/operations.md: runs its commands one by one and compares what they show."""
+import re
+
+import pytest
+
+from testing import paths
+from testing.cluster import wait_state
 from testing.documents import headings
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.wait import wait_until
 
-QUORUM_LOSS, FULL_DISK, RESTORE = headings(OPERATIONS, "Quorum loss", "Full disk", "Restore from a backup")
+EXAMPLE, QUORUM_LOSS, FULL_DISK, RESTORE = headings(
+    OPERATIONS, "Example cluster", "Quorum loss", "Full disk", "Restore from a backup")
 
 
 def prepare(machines, section):
@@ -24,11 +31,11 @@ def prepare(machines, section):
 def test_the_runbook_shows_what_its_commands_print(tmp_path):
     page = Page(OPERATIONS.read_text())
     machines = Machines(tmp_path, page.conf)
-    before = None
+    before = EXAMPLE  # That section creates the cluster.
     for machine in (1, 2, 3):
         machines.start(machine)
     for machine in (1, 2, 3):
-        machines.servers[machine].wait_ready()
+        wait_state(machines.servers[machine], "uninitialized")
     for section, machine, command, shown in page.steps:
         if section != before:
             print(f"--- {section}", flush=True)
@@ -42,3 +49,10 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
             machines.ask(2, "FAULT.CLEAR")  # the operator frees space
     assert machines.ask(1, "GET", "before Take a backup") == b"yes"
     assert machines.ask(3, "GET", "before Slow disk") is None, "that was after the backup"
+
+
+@pytest.mark.static
+def test_no_page_skips_a_confirmation():
+    """An operator pastes commands, and would never see the plan of one with --yes."""
+    pages = [paths.ROOT / "README.md", *paths.ROOT.glob("docs/**/*.md")]
+    assert [line for page in pages for line in re.findall(r"kiwi-ctl [^`\n]*(?:--yes| -y)\b", page.read_text())] == []

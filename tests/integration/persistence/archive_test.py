@@ -533,10 +533,7 @@ def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_clu
 
 def test_the_guide_undoes_a_flush(tmp_path):
     machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
-    for machine in (1, 2, 3):
-        machines.start(machine)
-    for server in machines.servers.values():
-        server.wait_ready()  # A recovery fences a node that is still restarting.
+    machines.start_cluster()
     node = machines.servers[1]
     wait_until("the cluster takes writes", lambda: node.ask("SET", "saved", "yes") == "OK")
     flushed, position = False, ""

@@ -341,9 +341,9 @@ def test_a_key_command_has_a_time_limit_and_is_out_of_reach_of_clients(start_nod
 class Shells(Machines):
     """Machines that also run shell commands, which must succeed."""
 
-    def run(self, machine, command):
+    def run(self, machine, command, shown=()):
         if command.startswith(("systemctl", "kiwi-ctl", "curl")):
-            return super().run(machine, command)
+            return super().run(machine, command, shown)
         return subprocess.run(["bash", "-e", "-o", "pipefail", "-c", self.translate(machine, command)], check=True,
                               capture_output=True, text=True, timeout=120).stdout
 

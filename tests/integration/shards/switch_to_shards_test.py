@@ -41,8 +41,7 @@ def add_shard(member, counters, client, args=None):
 
 def test_cluster_serves_both_kinds_of_clients_on_its_way_to_shards(tmp_path):
     machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
-    for machine in (1, 2, 3):
-        machines.start(machine)
+    machines.start_cluster()
     follow(machines, "start", 1, "kiwi-ctl status --wait", ["the cluster is healthy"])
     counters = Counters()
     with redis.Redis(port=machines.servers[1].port) as standalone:
