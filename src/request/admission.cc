@@ -448,7 +448,9 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (batch.NeedsMemory(request) && memory_->RefusesGrowth()) {
     // Do not reject yet if the pass has pending writes: applying them may free memory.
     if (batch.has_pending_writes()) return Step::kEndPass;
-    return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));
+    if (memory_->MustCatchUp(batch)) return Step::kAwaitRead;
+    if (memory_->RefusesGrowth())
+      return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));
   }
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;

@@ -150,7 +150,8 @@ std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
   const ScriptTarget target = commands::FindScript(batch.ArgsOf(request), keyspace_->scripts());
   if (!DeclaresWrites(target)) return std::nullopt;
   if (full && batch.has_pending_writes()) return Step::kEndPass;  // They may free memory.
-  return AdmitFlags(batch, request, target, full);
+  if (full && memory_->MustCatchUp(batch)) return Step::kAwaitRead;
+  return AdmitFlags(batch, request, target, full && memory_->RefusesGrowth());
 }
 
 // Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go

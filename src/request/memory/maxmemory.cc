@@ -485,13 +485,12 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
   // change this request's keys, or use less memory than they reserved.
   if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
   Release(batch);
+  // A lagging node may also still have a value that is deleted, and conclude that a large write
+  // adds nothing.
+  const bool judges_by_keys = growth.depends_on_keys && growth.bytes_max > kSmallWriteBytes;
+  if ((!evictor_.enabled() || judges_by_keys) && MustCatchUp(batch))
+    return {.wait = Step::kAwaitRead};
   if (growth.depends_on_keys) {
-    // A lagging node may still have a value that is deleted, and conclude that a large write adds
-    // nothing.
-    const Freshness& freshness = batch.pass.freshness;
-    if (growth.bytes_max > kSmallWriteBytes && !freshness.proven() && !freshness.refused() &&
-        !node_->ReadAllowed())
-      return {.wait = Step::kAwaitRead};
     const Args args = batch.ArgsOf(request);
     if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args)))
       return {.wait = Step::kMoveToWorker};
@@ -509,6 +508,11 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
     growth.TightenByKeys(writes, *keyspace_, {.now_ms = node_->ReadTime().now_ms});
   }
   return TryReserve(batch, growth) ? MemoryVerdict() : EvictOrWait(batch, request, growth);
+}
+
+bool MemoryLimiter::MustCatchUp(const Batch& batch) const {
+  const Freshness& freshness = batch.pass.freshness;
+  return !freshness.proven() && !freshness.refused() && !node_->ReadAllowed();
 }
 
 commands::MemoryLimit MemoryLimiter::LimitReached(const Batch& batch,

@@ -226,6 +226,10 @@ class MemoryLimiter {
   bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
   // Returns true if the limit is exceeded, and no eviction will free memory.
   bool RefusesGrowth() { return !evictor().enabled() && Exceeded(); }
+  // Returns true if the batch must wait for Step::kAwaitRead before a write is refused. A refusal
+  // is a read: this node may not have applied an acknowledged DEL, or a higher maxmemory. Measure
+  // the memory again after this has returned false.
+  bool MustCatchUp(const Batch& batch) const;
   // Returns the limit that has caused the refusal of a request.
   commands::MemoryLimit LimitReached(const Batch& batch, const Request& request) const;
 

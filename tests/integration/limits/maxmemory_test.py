@@ -1,6 +1,8 @@
 """maxmemory also counts writes in flight: in pipelines, in transactions, from many clients and through followers."""
 import threading
 
+import pytest
+
 from testing.cluster import STEADY
 from testing.resp import RespError, info, ok
 from testing.server import REAL_FAULTS
@@ -131,3 +133,21 @@ def test_a_leader_that_applies_late_refuses_no_write_that_its_follower_knows_to_
     ok(leader.command("FAULT.INJECT", "slow-disk", 300, "FOR", 2000))
     ok(client.command("CONFIG", "SET", "maxmemory", "10mb"))
     assert client.command("SET", "key", 1) == "OK"
+
+
+SETTING_SCRIPT = ("EVAL", "#!lua\nreturn redis.call('SET', 'key', 1)", 0)
+
+
+@pytest.mark.parametrize("limit, commands", [
+    (1, [("SET", "key", 1)]), (1, [SETTING_SCRIPT]), (1, [("MULTI",), SETTING_SCRIPT, ("EXEC",)]),
+    (MB, [("SET", "key", "x" * 2 * MB)])], ids=["set", "script", "queued script", "large"])
+def test_a_follower_that_applies_late_refuses_no_write_that_fits(start_cluster, limit, commands):
+    cluster = start_cluster(STEADY | REAL_FAULTS | {"raft.follower-leases": "no"})
+    leader, follower = cluster.wait_serving(), cluster.followers()[0]
+    ok(leader.command("CONFIG", "SET", "maxmemory", limit))
+    with follower.client() as client:
+        assert client.command("GET", "key") is None  # The read waits until the follower knows the limit.
+        assert "OOM " in str(client.pipeline(commands))
+        ok(follower.command("FAULT.INJECT", "slow-disk", 300, "FOR", 2000))
+        ok(leader.command("CONFIG", "SET", "maxmemory", "10mb"))
+        assert client.pipeline(commands)[-1] in ("OK", ["OK"])
