@@ -91,9 +91,10 @@ add_library(kiwi_request STATIC)
 kiwi_library(base
              LIBRARIES deps::concurrentqueue deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::prometheus
                        deps::spdlog deps::xxhash Threads::Threads)
+target_link_libraries(kiwi_base PRIVATE deps::utf8proc)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
 kiwi_library(storage LIBRARIES kiwi_base deps::leveldb deps::rocksdb)
-kiwi_library(config OFF_PATH LIBRARIES kiwi_storage deps::inih)
+kiwi_library(config OFF_PATH LIBRARIES kiwi_storage)
 kiwi_library(net LIBRARIES kiwi_config deps::hiredis deps::ssl deps::uv)
 kiwi_library(keyspace LIBRARIES kiwi_config deps::lz4 deps::simdjson)
 target_link_libraries(kiwi_keyspace PRIVATE deps::re2)

@@ -11,13 +11,13 @@
 #include <spdlog/fmt/chrono.h>
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <cctype>
 #include <cstdlib>
 #include <ctime>
-#include <fstream>
 #include <map>
 #include <memory>
 #include <numeric>
@@ -32,6 +32,7 @@
 #include "base/random.h"
 #include "base/runtime/runtime.h"
 #include "base/text.h"
+#include "base/text_file.h"
 #include "config/file.h"
 
 namespace kiwi::backup::s3 {
@@ -73,18 +74,20 @@ std::string Variable(const char* name, const std::string& fallback = "") {
   return value != nullptr && *value != '\0' ? value : fallback;
 }
 
-// Adds the entries of one section of an AWS file to `entries`. inih cannot read these files,
-// because a session token exceeds its line length.
-void ReadSection(const std::string& path, const std::string& section, TextMap* entries) {
-  std::ifstream file(path);
+// Adds the entries of one section of an AWS file to `entries`. As in the AWS tools, a file that
+// cannot be opened has none.
+Status ReadSection(const std::string& path, const std::string& section, TextMap* entries) {
+  if (access(path.c_str(), R_OK) != 0) return {};
+  KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(path));
   bool inside = false;
-  for (std::string text; std::getline(file, text);) {
-    const std::string_view line = TrimSpaces(text);
+  for (std::string_view rest = text; !rest.empty();) {
+    const std::string_view line = TrimSpaces(TakeLine(&rest));
     if (line.starts_with('[')) inside = line.starts_with("[" + section + "]");
     if (const size_t equals = line.find('='); inside && equals != std::string::npos)
       (*entries)[AsciiLower(TrimSpaces(line.substr(0, equals)))] =
           TrimSpaces(line.substr(equals + 1));
   }
+  return {};
 }
 
 Result<Settings> ReadSettings() {
@@ -92,9 +95,9 @@ Result<Settings> ReadSettings() {
   const std::string profile = Variable("AWS_PROFILE", "default");
   const std::string credentials = Variable("AWS_SHARED_CREDENTIALS_FILE", folder + "credentials");
   TextMap stored;
-  ReadSection(Variable("AWS_CONFIG_FILE", folder + "config"),
-              profile == "default" ? profile : "profile " + profile, &stored);
-  ReadSection(credentials, profile, &stored);
+  KIWI_RETURN_IF_ERROR(ReadSection(Variable("AWS_CONFIG_FILE", folder + "config"),
+                                   profile == "default" ? profile : "profile " + profile, &stored));
+  KIWI_RETURN_IF_ERROR(ReadSection(credentials, profile, &stored));
   stored.emplace("region", "us-east-1");
   stored.emplace("role_session_name", "kiwi");
 

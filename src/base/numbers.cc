@@ -31,8 +31,22 @@ struct Unit {
   uint64_t bytes;
 };
 constexpr Unit kUnits[] = {
-    {"", 1},        {"b", 1},           {"k", 1000},       {"kb", 1ULL << 10},
-    {"m", 1000000}, {"mb", 1ULL << 20}, {"g", 1000000000}, {"gb", 1ULL << 30},
+    {"", 1},
+    {"b", 1},
+    {"k", 1000},
+    {"kb", 1ULL << 10},
+    {"m", 1000000},
+    {"mb", 1ULL << 20},
+    {"g", 1000000000},
+    {"gb", 1ULL << 30},
+    {"ki", 1ULL << 10},
+    {"kib", 1ULL << 10},
+    {"mi", 1ULL << 20},
+    {"mib", 1ULL << 20},
+    {"gi", 1ULL << 30},
+    {"gib", 1ULL << 30},
+    {"ti", 1ULL << 40},
+    {"tib", 1ULL << 40},
 };
 
 // Writes a positive, finite number with the fewest digits, and chooses the notation as Valkey does.

@@ -7,6 +7,7 @@
 
 #include "config/container.h"
 #include "config/rewrite.h"
+#include "config/secret.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::config {
@@ -131,7 +132,9 @@ Status Config::ReadSecretFile(size_t option) {
                              row.shown_name(), places_[option]));
   }
   KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(where));
-  const Result<std::string> text = ReadConfigFile(path);
+  // A shell command may have several lines, and blanks around it change nothing.
+  const bool single = !TakesSeveralWords(row) && !row.name.ends_with("-command");
+  const Result<std::string> text = single ? ReadSingleSecret(path) : ReadConfigFile(path);
   if (!text.ok()) return text.status().WithContext(where);
   Result<Value> value = ParseSecret(row, *text);
   if (!value.ok()) return Error(fmt::format("{}: {}", where, value.status().message()));

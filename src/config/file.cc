@@ -1,108 +1,116 @@
 #include "config/file.h"
 
-#include <ini.h>
 #include <spdlog/fmt/fmt.h>
 #include <sys/stat.h>
 
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
-#include <fstream>
-#include <span>
+#include <optional>
 
 #include "base/text.h"
+#include "base/text_file.h"
+#include "config/table.h"
 
 namespace kiwi::config {
 namespace {
 
-Status CheckIsText(std::string_view text) {
-  int line = 0;
-  while (!text.empty()) {
-    ++line;
-    const size_t newline = text.find('\n');
-    const std::string_view content = text.substr(0, newline);
-    if (content.find('\0') != std::string_view::npos) {
-      return {StatusCode::kConfig, fmt::format("{}: a NUL byte; this is not a text file", line)};
-    }
-    text = newline == std::string_view::npos ? "" : text.substr(newline + 1);
-  }
-  return {};
+constexpr std::string_view kNameCharacters =
+    "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+
+bool IsIniName(std::string_view text) {
+  return !text.empty() && text.find_first_not_of(kNameCharacters) == std::string_view::npos;
 }
 
+// Returns the name in a trimmed line of the form "[name]", which a comment may follow.
+std::optional<std::string_view> SectionIn(std::string_view line) {
+  const size_t close = line.find(']');
+  if (!line.starts_with('[') || close == std::string_view::npos) return std::nullopt;
+  const std::string_view name = TrimSpaces(line.substr(1, close - 1));
+  const std::string_view rest = TrimSpaces(line.substr(close + 1));
+  const bool ends = rest.empty() || rest.starts_with(';') || rest.starts_with('#');
+  return ends && IsIniName(name) ? std::optional(name) : std::nullopt;
+}
+
+// Returns true if a trimmed line sets a key, rather than continuing a value. Values such as
+// host:7101 and priority=low have separators too, but no blank beside them.
+bool SetsKey(std::string_view line, std::string_view section) {
+  const size_t separator = line.find_first_of("=:");
+  const std::string_view key = TrimSpaces(line.substr(0, separator));
+  if (separator == std::string_view::npos || !IsIniName(key)) return false;
+  const std::string_view rest = line.substr(separator + 1);
+  const bool spaced = line[separator] == '=' && key.size() < separator;
+  return spaced || FindOption(section, key) || FindOption(key) ||
+         (line[separator] == ':' && rest.starts_with(' '));
+}
+
+// Returns true if the comment may be the value, or the rest of a secret.
+bool IsDoubtfulComment(std::string_view comment, const IniEntry& entry) {
+  comment = TrimSpaces(comment);
+  if (comment.size() < 2 || IsSpace(comment[1])) return false;
+  const auto option = FindOption(entry.section, entry.key);
+  return entry.value.empty() || (option && Options()[*option].Has(kSecret) &&
+                                 !entry.value.ends_with('"') && !entry.value.ends_with('\''));
+}
+
+class IniParser {
+ public:
+  // Returns an error message, or an empty string.
+  std::string_view Read(std::string_view whole, int number) {
+    constexpr std::string_view kMalformed = "neither a [section], nor key = value, nor a comment";
+    const std::string_view line = TrimSpaces(whole);
+    if (line.empty() || line.starts_with(';') || line.starts_with('#')) return {};
+    if (const auto name = SectionIn(line)) {
+      section_ = *name;
+      has_key_ = false;
+      return {};
+    }
+    if (has_key_ && IsSpace(whole.front()) && !SetsKey(line, *section_))
+      return AddToValue(line, 0, number);
+    has_key_ = false;
+    if (line.starts_with('[')) {
+      section_.reset();
+      return kMalformed;
+    }
+    const size_t separator = line.find_first_of("=:");
+    if (separator == 0 || separator == std::string_view::npos) return kMalformed;
+    if (!section_) return {};
+    has_key_ = true;
+    entries_.push_back(
+        {number, number, *section_, std::string(TrimSpaces(line.substr(0, separator))), ""});
+    return AddToValue(line, separator + 1, number);
+  }
+
+  std::vector<IniEntry> TakeEntries() { return std::move(entries_); }
+
+ private:
+  std::string_view AddToValue(std::string_view line, size_t begin, int number) {
+    IniEntry& entry = entries_.back();
+    const std::string_view comment = IniComment(line, entry.key);
+    line.remove_suffix(comment.size());
+    const std::string_view value = TrimSpaces(line.substr(std::min(begin, line.size())));
+    if (!entry.value.empty() && !value.empty()) entry.value += ' ';
+    entry.value += value;
+    entry.last_line = number;
+    if (!IsDoubtfulComment(comment, entry)) return {};
+    return "a word that begins with ; or # may be a comment or a part of the value; put the value "
+           "in quotes, or a blank after that sign";
+  }
+
+  // Absent below a malformed [section] line, where every key would cause a misleading error.
+  std::optional<std::string> section_ = "";
+  bool has_key_ = false;  // An indented line may continue the last entry.
+  std::vector<IniEntry> entries_;
+};
+
 std::vector<Directive> DirectivesIn(std::string_view text) {
-  constexpr std::string_view kByteOrderMark = "\xef\xbb\xbf";
-  if (text.starts_with(kByteOrderMark)) text.remove_prefix(kByteOrderMark.size());
   std::vector<Directive> directives;
   for (int number = 1; !text.empty(); ++number) {
-    const size_t end = std::min(text.find('\n'), text.size());
-    const std::string_view line = TrimSpaces(text.substr(0, end));
-    text.remove_prefix(std::min(end + 1, text.size()));
+    const std::string_view line = TrimSpaces(TakeLine(&text));
     if (line.empty() || line.starts_with('#')) continue;
     const std::string_view name = line.substr(0, line.find_first_of(" \t"));
     directives.push_back(
         {number, AsciiLower(name), std::string(TrimSpaces(line.substr(name.size())))});
   }
   return directives;
-}
-
-struct ParseState {
-  std::string_view rest;
-  std::string_view current;  // The last line read, in full. inih may get a truncated copy.
-  int line = 0;
-  bool indented = false;         // True if `current` is indented.
-  bool section_is_new = true;    // True until the section's first key.
-  std::span<const int> skipped;  // The numbers of the malformed lines.
-  bool section_skipped = false;  // True below a malformed [section] line.
-  std::vector<IniEntry> entries;
-};
-
-// The fgets-style reader callback for inih. It also counts the lines.
-char* NextLine(char* out, int size, void* stream) {
-  auto* state = static_cast<ParseState*>(stream);
-  if (state->rest.empty()) return nullptr;
-  const size_t newline = state->rest.find('\n');
-  const size_t length = newline == std::string_view::npos ? state->rest.size() : newline + 1;
-  // Leave one byte free, because newer versions of inih reject a line that fills the whole buffer.
-  const size_t fits = std::min(length, static_cast<size_t>(size) - 2);
-  std::memcpy(out, state->rest.data(), fits);
-  out[fits] = '\0';
-  state->current = state->rest.substr(0, length);
-  state->rest.remove_prefix(length);
-  ++state->line;
-  state->indented = *out == ' ' || *out == '\t';
-  const bool skipped = std::ranges::count(state->skipped, state->line) != 0;
-  if (*out == '[') {
-    state->section_is_new = true;
-    state->section_skipped = skipped;
-  }
-  if (skipped) *out = '\0';
-  return out;
-}
-
-// Returns the value in an INI line. The value that inih reports is unusable, because inih truncates
-// long lines and does not recognize quotes or # comments.
-std::string_view ValueIn(std::string_view line, std::string_view key, bool continues) {
-  line.remove_suffix(IniComment(line, key).size());
-  if (!continues) line.remove_prefix(std::min(line.find_first_of("=:") + 1, line.size()));
-  return TrimSpaces(line);
-}
-
-int OnEntry(void* user, const char* section, const char* name, const char* seen) {
-  auto* state = static_cast<ParseState*>(user);
-  if (name == nullptr || seen == nullptr || state->section_skipped) return 1;
-  // inih reports a continuation line as a repetition of the key.
-  const bool continues = state->indented && !state->section_is_new;
-  const std::string_view value = ValueIn(state->current, name, continues);
-  if (continues) {
-    IniEntry& entry = state->entries.back();
-    entry.last_line = state->line;
-    if (!entry.value.empty() && !value.empty()) entry.value += ' ';
-    entry.value += value;
-    return 1;
-  }
-  state->section_is_new = false;
-  state->entries.push_back({state->line, state->line, section, name, std::string(value)});
-  return 1;
 }
 
 // Returns the position of the quote that closes the one at `open`, or the size of the line.
@@ -118,15 +126,15 @@ size_t ClosingQuote(std::string_view line, size_t open) {
 }  // namespace
 
 bool IsRedisConf(std::string_view text) {
-  const std::vector<Directive> directives = DirectivesIn(text);
-  if (directives.empty()) return true;
-  const Directive& first = directives.front();
+  const Result<std::vector<Directive>> directives = ParseRedisConf(text);
+  if (!directives.ok() || directives->empty()) return true;
+  const Directive& first = directives->front();
   return first.name.find_first_of("[;=") == std::string::npos && !first.arguments.starts_with("= ");
 }
 
 Result<std::vector<Directive>> ParseRedisConf(std::string_view text) {
-  KIWI_RETURN_IF_ERROR(CheckIsText(text));
-  return DirectivesIn(text);
+  KIWI_ASSIGN_OR_RETURN(const std::string decoded, DecodeText(text));
+  return DirectivesIn(decoded);
 }
 
 std::string_view IniComment(std::string_view line, std::string_view key) {
@@ -147,39 +155,22 @@ std::string_view IniComment(std::string_view line, std::string_view key) {
 }
 
 Result<std::vector<IniEntry>> ParseIni(std::string_view text, std::vector<std::string>* errors) {
-  KIWI_RETURN_IF_ERROR(CheckIsText(text));
-  // inih names only the first malformed line, so parse the text again without each one.
-  for (std::vector<int> skipped;;) {
-    ParseState state;
-    state.rest = text;
-    state.skipped = skipped;
-    const int bad_line = ini_parse_stream(NextLine, &state, OnEntry, &state);
-    if (bad_line == 0) return std::move(state.entries);
-    std::string error =
-        fmt::format("{}: neither a [section], nor key = value, nor a comment", bad_line);
-    if (errors == nullptr || skipped.size() == kErrorsMax)
+  KIWI_ASSIGN_OR_RETURN(const std::string decoded, DecodeText(text));
+  text = decoded;
+  IniParser parser;
+  for (int number = 1; !text.empty(); ++number) {
+    const std::string_view why = parser.Read(TakeLine(&text), number);
+    if (why.empty()) continue;
+    std::string error = fmt::format("{}: {}", number, why);
+    if (errors == nullptr || errors->size() == kErrorsMax)
       return Status(StatusCode::kConfig, std::move(error));
     errors->push_back(std::move(error));
-    skipped.push_back(bad_line);
   }
+  return parser.TakeEntries();
 }
 
 Result<std::string> ReadConfigFile(const std::string& path) {
-  errno = 0;
-  std::ifstream file(path, std::ios::binary);
-  std::string text(kMaxFileBytes + 1, '\0');
-  if (file) file.read(text.data(), static_cast<std::streamsize>(text.size()));
-  if (file.bad() || (!file && file.gcount() == 0 && !file.eof())) {
-    return Status(StatusCode::kConfig,
-                  fmt::format("{}: cannot be read: {}", path, std::strerror(errno)));
-  }
-  text.resize(static_cast<size_t>(file.gcount()));
-  if (text.size() > kMaxFileBytes) {
-    return Status(
-        StatusCode::kConfig,
-        fmt::format("{}: larger than {} bytes; not a configuration file", path, kMaxFileBytes));
-  }
-  return text;
+  return ReadTextFile(path, kMaxFileBytes);
 }
 
 Status CheckRereadable(const std::string& path) {

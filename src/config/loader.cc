@@ -66,6 +66,7 @@ std::string WhyUnknown(const std::string& name) {
 }
 
 std::string WhyWrong(const OptionSpec& row, const Status& status) {
+  if (status.code() == StatusCode::kConfig) return std::string(status.message());
   const std::string rule = "must be " + DescribeAllowed(row);
   // Drop a Redis-style "argument must be ..." message, because it would only repeat `rule`.
   if (row.type != OptionType::kString && status.message().starts_with("argument")) return rule;

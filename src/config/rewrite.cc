@@ -5,18 +5,18 @@
 #include <map>
 #include <vector>
 
+#include "base/text.h"
+#include "base/text_file.h"
 #include "config/loader.h"
 
 namespace kiwi::config {
 namespace {
 
+// Numbers the lines as the parsers do. One of them must have accepted `text`.
 std::vector<std::string> Lines(std::string_view text) {
+  const std::string decoded = DecodeText(text).value();
   std::vector<std::string> lines;
-  while (!text.empty()) {
-    const size_t newline = text.find('\n');
-    lines.emplace_back(text.substr(0, newline));
-    text = newline == std::string_view::npos ? "" : text.substr(newline + 1);
-  }
+  for (std::string_view rest = decoded; !rest.empty();) lines.emplace_back(TakeLine(&rest));
   return lines;
 }
 
@@ -85,10 +85,9 @@ std::map<std::string, int, std::less<>> SectionEnds(const std::vector<std::strin
                                                     const std::vector<IniEntry>& entries) {
   std::map<std::string, int, std::less<>> ends;
   for (size_t i = 0; i < lines.size(); ++i) {
-    const size_t close = lines[i].find(']');
-    if (!lines[i].empty() && lines[i][0] == '[' && close != std::string::npos) {
-      ends[lines[i].substr(1, close - 1)] = static_cast<int>(i) + 1;
-    }
+    const std::string_view line = TrimSpaces(lines[i]);
+    if (const size_t close = line.find(']'); line.starts_with('[') && close != line.npos)
+      ends[std::string(TrimSpaces(line.substr(1, close - 1)))] = static_cast<int>(i) + 1;
   }
   for (const IniEntry& entry : entries) {
     int& end = ends[entry.section];

@@ -13,6 +13,7 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "config/nearest.h"
+#include "config/secret.h"
 
 namespace kiwi::config {
 namespace {
@@ -617,6 +618,8 @@ Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool 
   } else if (!SplitArgs(text, &words)) {
     return Bad("unbalanced quotes");
   }
+  if (!verbatim && HasFileOption(row) && TakesSeveralWords(row))
+    KIWI_RETURN_IF_ERROR(CheckSecretsAreQuoted(words, text));
   if (!TakesSeveralWords(row) && words.empty()) words.emplace_back();
   // ParseArguments would split a lone quoted word at its blanks. Bypass it for Kiwi's own list
   // options, where a word such as a password may contain blanks.
@@ -632,11 +635,13 @@ Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string>
 }
 
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text) {
-  std::istringstream stream(text);
-  std::vector<std::string> words(std::istream_iterator<std::string>(stream), {});
-  if (words.empty()) return Status(StatusCode::kConfig, "holds no secret");
-  if (!TakesSeveralWords(row)) words = {text.substr(0, text.find_last_not_of("\r\n") + 1)};
-  return ParseValue(row, words, {});
+  if (TakesSeveralWords(row)) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> secrets, ParseSecretList(text));
+    return ParseValue(row, secrets, {});
+  }
+  if (TrimSpaces(text).empty()) return Status(StatusCode::kConfig, "holds no secret");
+  const std::string secret = text.substr(0, text.find_last_not_of("\r\n") + 1);
+  return ParseValue(row, std::span(&secret, 1), {});
 }
 
 std::string FormatNumber(const OptionSpec& row, int64_t number) {
@@ -659,10 +664,11 @@ Value LinesValue(std::vector<std::string> lines) {
 }
 
 std::vector<std::string> FileWords(const OptionSpec& row, const Value& value) {
-  const auto quote = [](const std::string& word) {
+  const bool lists_secrets = HasFileOption(row) && value.words.size() > 1;
+  const auto quote = [lists_secrets](const std::string& word) {
     const std::string quoted = QuoteArg(word);
     const bool like_comment = quoted[0] == ';' || quoted[0] == '#';
-    return like_comment ? "\"" + quoted + "\"" : quoted;
+    return like_comment || (lists_secrets && quoted == word) ? "\"" + quoted + "\"" : quoted;
   };
   std::vector<std::string> words;
   if (row.type == OptionType::kOutputLimits) {

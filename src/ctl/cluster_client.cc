@@ -11,7 +11,7 @@
 #include "base/mutex.h"
 #include "base/process.h"
 #include "config/command_line.h"
-#include "config/file.h"
+#include "config/secret.h"
 #include "ctl/member.h"
 #include "ctl/output.h"
 
@@ -30,10 +30,7 @@ Result<std::string> FindPassword(const std::string& given, const std::string& fi
 }
 
 Result<std::string> ReadPasswordFile(const std::string& file) {
-  KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(file));
-  const Result<config::Value> password = config::ParseSecret({}, text);
-  if (!password.ok()) return password.status().WithContext(file);
-  return password->text;
+  return config::ReadSingleSecret(file);
 }
 
 void FollowPasswordFile(const std::string& file, client::ConnectOptions* connect) {

@@ -1,12 +1,11 @@
 #include "commands/acl/file.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
-#include <fstream>
-#include <iterator>
 #include <set>
 #include <utility>
 
@@ -14,6 +13,7 @@
 #include "base/log.h"
 #include "base/split_args.h"
 #include "base/text.h"
+#include "base/text_file.h"
 #include "config/config.h"
 #include "config/file.h"
 #include "storage/fs/filesystem.h"
@@ -21,16 +21,26 @@
 namespace kiwi::acl {
 namespace {
 
-// Splits at every space. Two consecutive spaces yield an empty word, which is a valid rule that has
-// no effect.
+// Splits at runs of spaces and tabs.
 std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
   std::vector<std::string_view> words;
-  for (;;) {
-    const size_t blank = line.find(' ');
-    words.push_back(line.substr(0, blank));
-    if (blank == std::string_view::npos) return words;
-    line.remove_prefix(blank + 1);
+  while (!line.empty()) {
+    const std::string_view word = line.substr(0, line.find_first_of(" \t"));
+    if (!word.empty()) words.push_back(word);
+    line.remove_prefix(std::min(word.size() + 1, line.size()));
   }
+  return words;
+}
+
+// Quotes and escapes the rules whose patterns are binary, because files must be UTF-8 text.
+std::string WithBinaryRulesEscaped(std::string_view rules) {
+  std::vector<std::string> words;
+  for (const std::string_view word : SplitAtBlanks(rules)) {
+    const size_t begin = word.starts_with('(') ? 1 : 0;
+    words.push_back(IsUtf8Text(word) ? std::string(word)
+                                     : std::string(begin, '(') + QuoteRule(word.substr(begin)));
+  }
+  return fmt::to_string(fmt::join(words, " "));
 }
 
 // Undoes QuoteRule. No plain rule begins with a quote, so a rule that does must have been quoted.
@@ -93,14 +103,15 @@ std::string PasswordFileHash(const config::Config& config, const AclUserTable& u
 
 // Reads and parses the aclfile. On failure, returns kInvalidArgument with Redis's message.
 Result<AclUserTable> ReadAclFile(const UserOptions& options) {
-  std::ifstream file(options.file, std::ios::binary);
-  if (!file) {
+  constexpr size_t kAclFileBytesMax = size_t{256} << 20;
+  if (access(options.file.c_str(), R_OK) != 0) {
     return Status(StatusCode::kInvalidArgument, "Error loading ACLs, opening file '" +
                                                     options.file + "': " + std::strerror(errno));
   }
-  const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
+  const Result<std::string> text = ReadTextFile(options.file, kAclFileBytesMax);
+  if (!text.ok()) return Status(StatusCode::kInvalidArgument, std::string(text.status().message()));
   AclUserTable users;
-  std::string errors = ParseAclFile(text, options.file, options.context, &users);
+  std::string errors = ParseAclFile(*text, options.file, options.context, &users);
   if (!errors.empty()) return Status(StatusCode::kInvalidArgument, std::move(errors));
   return users;
 }
@@ -111,9 +122,7 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
                          const AclRuleContext& context, AclUserTable* users) {
   std::string errors;
   for (int number = 1; !text.empty(); ++number) {
-    const size_t end = text.find('\n');
-    const std::string_view line = TrimSpaces(text.substr(0, end));
-    text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+    const std::string_view line = TrimSpaces(TakeLine(&text));
     if (line.empty()) continue;
     const std::string where = fmt::format("{}:{}", path, number);
     std::vector<std::string_view> words = SplitAtBlanks(line);
@@ -142,7 +151,8 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
 std::string FormatAclFile(const std::vector<AclUserRef>& users) {
   std::string text;
   for (const AclUserRef& user : users) {
-    text += "user " + user->name + " " + user->Describe(AclForm::kSaved) + "\n";
+    text +=
+        "user " + user->name + " " + WithBinaryRulesEscaped(user->Describe(AclForm::kSaved)) + "\n";
   }
   return text;
 }
@@ -179,7 +189,7 @@ std::string FormatConfiguredUser(const AclUser& user) {
   std::vector<std::string> words;
   for (const std::string_view word : SplitAtBlanks(plain)) {
     const bool begins_comment = word.starts_with(';') || word == "#";
-    const bool misread = NeedsQuotes(word) || begins_comment;
+    const bool misread = NeedsQuotes(word) || begins_comment || !IsUtf8Text(word);
     words.push_back(misread ? QuoteRule(word) : std::string(word));
   }
   return fmt::to_string(fmt::join(words, " "));
@@ -357,6 +367,8 @@ Status ConfiguredUsers::SaveFile(LogWrite log_write) {
   const std::string path = config_.Read(UserRows).file;
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   const std::string text = FormatAclFile(users_.All());
+  if (!IsUtf8Text(text))
+    return {StatusCode::kInvalidArgument, "an ACL file cannot hold a user whose name is not UTF-8"};
   if (is_cache()) KIWI_RETURN_IF_ERROR(log_write(KnownFileCommandOf(text)));
   if (const Status written = storage::ReplaceFile(path, text); !written.ok()) {
     KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());

@@ -2,14 +2,12 @@
 
 #include <algorithm>
 #include <cstdlib>
-#include <iterator>
-#include <sstream>
 #include <utility>
 
 #include "base/process.h"
 #include "base/runtime/runtime.h"
 #include "cluster/membership/remote_nodes.h"
-#include "config/file.h"
+#include "config/secret.h"
 #include "net/tls/store.h"
 #include "raft/transport/transport.h"
 
@@ -57,12 +55,14 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
     const char* const named = std::getenv("KIWI_RAFT_SECRET_FILE");
     const std::string file =
         options.secret_file.empty() && named != nullptr ? named : options.secret_file;
-    std::string text = ReadSecretVariable("KIWI_RAFT_SECRET");
+    const std::string text = ReadSecretVariable("KIWI_RAFT_SECRET");
     if (!file.empty()) {
-      KIWI_ASSIGN_OR_RETURN(text, config::ReadConfigFile(file));
+      KIWI_ASSIGN_OR_RETURN(transport.secrets, config::ReadSecretList(file));
+    } else if (!text.empty()) {
+      Result<std::vector<std::string>> listed = config::ParseSecretList(text);
+      KIWI_RETURN_IF_ERROR(listed.status().WithContext("KIWI_RAFT_SECRET"));
+      transport.secrets = *std::move(listed);
     }
-    std::istringstream words(text);
-    transport.secrets.assign(std::istream_iterator<std::string>(words), {});
     timeout_ms_ = options.cluster.timeout_ms;
     if (transport.secrets.empty()) advice_ = "; if the node has a raft.secret, pass --secret-file";
     if (options.tls.cert.empty()) advice_ += "; with tls-cluster, pass a node's certificate";

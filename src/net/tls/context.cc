@@ -12,6 +12,9 @@
 #include <ctime>
 #include <sstream>
 
+#include "base/function_ref.h"
+#include "base/text.h"
+#include "base/text_file.h"
 #include "net/tls/openssl.h"
 
 namespace kiwi::tls {
@@ -71,15 +74,54 @@ int CopyPassword(char* out, int size, int /*writing*/, void* password) {
   return static_cast<int>(text->copy(out, text->size()));
 }
 
+using PemText = std::unique_ptr<BIO, decltype(&BIO_free)>;
+
+// Reads a PEM file without its indentation, because OpenSSL would skip an indented block.
+Result<PemText> ReadPem(const std::string& what, const std::string& path) {
+  constexpr size_t kPemBytesMax = 64 << 20;
+  Result<std::string> text = ReadTextFile(path, kPemBytesMax);
+  if (!text.ok()) return Unusable(what, std::string(text.status().message()));
+  PemText pem(BIO_new(BIO_s_mem()), BIO_free);
+  bool copied = pem != nullptr;
+  for (std::string_view rest = *text; copied && !rest.empty();) {
+    const std::string_view line = TrimSpaces(TakeLine(&rest));
+    copied = BIO_write(pem.get(), line.data(), static_cast<int>(line.size())) >= 0 &&
+             BIO_puts(pem.get(), "\n") == 1;
+  }
+  OPENSSL_cleanse(text->data(), text->size());
+  if (!copied) return Unusable(what);
+  BIO_set_mem_eof_return(pem.get(), 0);
+  return pem;
+}
+
+// Passes each certificate of a PEM file to `use`, which returns false after an error of OpenSSL.
+Status UseCertificates(const std::string& what, const std::string& path,
+                       FunctionRef<bool(X509*)> use) {
+  KIWI_ASSIGN_OR_RETURN(const PemText pem, ReadPem(what, path));
+  ERR_clear_error();
+  bool found = false;
+  while (X509* const next = PEM_read_bio_X509_AUX(pem.get(), nullptr, CopyPassword, nullptr)) {
+    found = use(next);
+    X509_free(next);
+    if (!found) break;
+  }
+  if (!found || ERR_GET_REASON(ERR_peek_last_error()) != PEM_R_NO_START_LINE) return Unusable(what);
+  ERR_clear_error();
+  return {};
+}
+
 Status UseKeyPair(SSL_CTX* context, const KeyPair& pair) {
   const std::string certificate = "the certificate " + pair.cert_file;
-  SSL_CTX_set_default_passwd_cb(context, CopyPassword);
-  if (SSL_CTX_use_certificate_chain_file(context, pair.cert_file.c_str()) != 1) {
-    return Unusable(certificate);
-  }
-  SSL_CTX_set_default_passwd_cb_userdata(context, const_cast<std::string*>(&pair.key_password));
-  const int loaded = SSL_CTX_use_PrivateKey_file(context, pair.key_file.c_str(), SSL_FILETYPE_PEM);
-  SSL_CTX_set_default_passwd_cb_userdata(context, nullptr);
+  KIWI_RETURN_IF_ERROR(UseCertificates(certificate, pair.cert_file, [context](X509* next) {
+    return SSL_CTX_get0_certificate(context) == nullptr
+               ? SSL_CTX_use_certificate(context, next) == 1
+               : SSL_CTX_add1_chain_cert(context, next) == 1;
+  }));
+  KIWI_ASSIGN_OR_RETURN(const PemText pem, ReadPem("the key " + pair.key_file, pair.key_file));
+  EVP_PKEY* const key = PEM_read_bio_PrivateKey(pem.get(), nullptr, CopyPassword,
+                                                const_cast<std::string*>(&pair.key_password));
+  const int loaded = key == nullptr ? 0 : SSL_CTX_use_PrivateKey(context, key);
+  EVP_PKEY_free(key);
   if (loaded != 1 || SSL_CTX_check_private_key(context) != 1) {
     return Unusable("the key " + pair.key_file + " with " + certificate);
   }
@@ -117,8 +159,8 @@ Status UseDhParameters(SSL_CTX* context, const std::string& path) {
     SSL_CTX_set_dh_auto(context, 1);
     return {};
   }
-  const std::unique_ptr<BIO, decltype(&BIO_free)> file(BIO_new_file(path.c_str(), "r"), BIO_free);
-  EVP_PKEY* const parameters = file ? PEM_read_bio_Parameters(file.get(), nullptr) : nullptr;
+  KIWI_ASSIGN_OR_RETURN(const PemText pem, ReadPem("the DH parameters " + path, path));
+  EVP_PKEY* const parameters = PEM_read_bio_Parameters(pem.get(), nullptr);
   if (parameters != nullptr && SSL_CTX_set0_tmp_dh_pkey(context, parameters) == 1) return {};
   EVP_PKEY_free(parameters);
   return Unusable("the DH parameters " + path);
@@ -188,9 +230,11 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
     return Unusable("the ciphersuites " + options.ciphersuites);
   }
   if (!pair.cert_file.empty()) KIWI_RETURN_IF_ERROR(UseKeyPair(context, pair));
-  const char* const file = OrNull(options.ca_cert_file);
-  if (file != nullptr && SSL_CTX_load_verify_file(context, file) != 1) {
-    return Unusable("the CA certificates " + options.ca_cert_file);
+  if (const std::string& file = options.ca_cert_file; !file.empty()) {
+    KIWI_RETURN_IF_ERROR(
+        UseCertificates("the CA certificates " + file, file, [context](X509* next) {
+          return X509_STORE_add_cert(SSL_CTX_get_cert_store(context), next) == 1;
+        }));
   }
   const char* const folder = OrNull(options.ca_cert_dir);
   struct stat found{};

@@ -18,6 +18,7 @@
 
 #include "base/coding.h"
 #include "base/runtime/runtime.h"
+#include "base/text_file.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
@@ -134,9 +135,13 @@ Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
   if (!file.empty() && !command.empty())
     return KeySourceError("set either a key file or a key command, not both");
   const runtime::Deadline deadline = runtime::System().After(timeout_ms * 1ms, cancelled);
-  Result<std::string> text =
+  Result<std::string> bytes =
       file.empty() ? RunKeyCommand(command, deadline) : ReadKeyFile(file, deadline);
-  if (!text.ok()) return text.status().WithContext("cannot get keys from " + Describe());
+  if (!bytes.ok()) return bytes.status().WithContext("cannot get keys from " + Describe());
+  Result<std::string> text = DecodeText(*bytes);
+  OPENSSL_cleanse(bytes->data(), bytes->size());
+  if (!text.ok())
+    return KeySourceError(fmt::format("{}, line {}", Describe(), text.status().message()));
   return text;
 }
 
@@ -165,10 +170,13 @@ const MasterKey* FindKey(const std::vector<MasterKey>& keys, KeyId id) {
 
 Result<std::vector<ListedKey>> ListKeys(std::string_view text) {
   std::vector<ListedKey> keys;
+  const char* const begin = text.data();
   for (std::string_view word = TakeKeyWord(&text); !word.empty(); word = TakeKeyWord(&text)) {
     const Result<MasterKey> key = word == KeyName(kNoKey) ? MasterKey() : MasterKey::Parse(word);
-    if (!key.ok())
-      return key.status().WithContext(fmt::format("key {} is invalid", keys.size() + 1));
+    if (!key.ok()) {
+      return key.status().WithContext(fmt::format(
+          "line {}: key {} is invalid", std::count(begin, word.data(), '\n') + 1, keys.size() + 1));
+    }
     keys.push_back({*key, word});
   }
   return keys;

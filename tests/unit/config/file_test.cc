@@ -35,17 +35,32 @@ TEST(IniFile, IndentedLinesContinueTheValue) {
 TEST(IniFile, ErrorNamesTheLine) {
   EXPECT_EQ(Shown("[a]\nport 7000\n"), "! 2: neither a [section], nor key = value, nor a comment");
   EXPECT_EQ(Shown("[a\n"), "! 1: neither a [section], nor key = value, nor a comment");
-  EXPECT_EQ(Shown(std::string_view("[a]\nx=\0\n", 8)), "! 2: a NUL byte; this is not a text file");
+  EXPECT_EQ(Shown(std::string_view("[a]\nx=\0\n", 8)),
+            "! 2: this line is not UTF-8 text; save the file with the encoding UTF-8, and not as "
+            "UTF-16, Latin-1 or binary data");
+}
+
+TEST(IniFile, KeysAndSectionsMayBeIndented) {
+  EXPECT_EQ(Shown("[raft]\nsecret = s\n  port=1\n\tprot = 2\n  [log]\n  x: 3\n  y: 4\n"),
+            "2 [raft] secret=s|3 [raft] port=1|4 [raft] prot=2|6 [log] x=3|7 [log] y=4|");
+  EXPECT_EQ(Shown("[a]\n  x =\n    db1:7101\n    YWI= \n    priority=low\n"),
+            "2-5 [a] x=db1:7101 YWI= priority=low|");
+}
+
+TEST(IniFile, AmbiguousLinesAreRefused) {
+  for (const std::string line : {"requirepass = ;Xk3", "requirepass = my #1", "requirepass = a ;b",
+                                 "[network] requirepass = a", "= a"}) {
+    EXPECT_EQ(Shown("[network]\n" + line).substr(0, 5), "! 2: ") << line;
+  }
+}
+
+TEST(IniFile, LineBreaksAndByteOrderMarksChangeNothing) {
+  EXPECT_EQ(Shown("\xef\xbb\xbf# c\r[a]\r\nx = \xc3\xa4\r\r\xef\xbb\xbf[b]\ny = 2"),
+            "3 [a] x=\xc3\xa4|6 [b] y=2|");
+  EXPECT_EQ(Shown("[a]\rx = \xe4\r").substr(0, 27), "! 2: this line is not UTF-8");
 }
 
 TEST(IniFile, LinesMayBeOfAnyLength) {
-  for (size_t size = 180; size < 220; ++size) {  // Around inih's limit.
-    const std::string value = std::string(size, 'v') + " = w";
-    EXPECT_EQ(Shown("[a]\nx =  " + value + "  ; why\r\ny = 1\n"),
-              "2 [a] x=" + value + "|3 [a] y=1|");
-    EXPECT_EQ(Shown("[a]\nx = 1\n  " + value + " ; why\n"), "2-3 [a] x=1 " + value + "|");
-    EXPECT_EQ(Shown("[a]\n# " + value + "\nx = 1\n"), "3 [a] x=1|");
-  }
   EXPECT_EQ(Shown("[a]\nx=" + std::string(100'000, 'v')),
             "2 [a] x=" + std::string(100'000, 'v') + "|");
 }

@@ -96,7 +96,7 @@ TEST(Members, ReachableRaftPortNeedsStrongSecret) {
   const std::string strong = "bind = 10.0.0.1\nsecret = " + std::string(kStrongSecret);
   EXPECT_EQ(MembersRefusal(strong, none), "");
   EXPECT_THAT(MembersRefusal(strong.substr(0, strong.size() - 1), none), HasSubstr("guessed"));
-  EXPECT_THAT(MembersRefusal(strong + " old", none), HasSubstr("guessed"));
+  EXPECT_THAT(MembersRefusal(strong + " 'old'", none), HasSubstr("guessed"));
   EXPECT_EQ(MembersRefusal("bind = 127.0.0.1\nsecret = s", none), "");
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\ninsecure = yes", none), "");
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1", {"raft.port", {"0"}}), "");

@@ -13,6 +13,7 @@ namespace kiwi::config {
 namespace {
 
 using ::testing::AllOf;
+using ::testing::ContainsRegex;
 using ::testing::ElementsAre;
 using ::testing::HasSubstr;
 using ::testing::Not;
@@ -49,11 +50,12 @@ TEST_F(Secrets, EachHasAFileOption) {
 
 TEST_F(Secrets, ComeFromFiles) {
   const std::string a(32, 'a'), b(32, 'b'), c(32, 'c');
-  const auto config = Load("[network]\nrequirepass-file = " + Write("one", " two \"words\r\n") +
-                           "\n[raft]\nbind = 10.0.0.1\nport = 1\nsecret-file = " +
-                           Write("many", a + " " + b + "\n" + c + "\n"))
-                          .value();
-  EXPECT_EQ(config->GetText("requirepass"), " two \"words");
+  const auto config =
+      Load("[network]\nrequirepass-file = " + Write("one", "\xef\xbb\xbftwo \"words\r\n \r\n") +
+           "\n[raft]\nbind = 10.0.0.1\nport = 1\nsecret-file = " +
+           Write("many", a + " " + b + "\n" + c + "\n"))
+          .value();
+  EXPECT_EQ(config->GetText("requirepass"), "two \"words");
   EXPECT_THAT(config->GetWords("raft.secret"), ElementsAre(a, b, c));
 }
 
@@ -75,9 +77,31 @@ TEST_F(Secrets, UnusableFileStopsTheStart) {
               HasSubstr("one of the two"));
 }
 
+TEST_F(Secrets, StrayBlankOrLineNeverJoinsAPassword) {
+  for (const char* text : {"\nhush \n", "\n\thush", "# the password\nhush\n", "\nh\xfcsh"}) {
+    EXPECT_THAT(WhyRefused("requirepass-file " + Write("one", text)),
+                AllOf(ContainsRegex("one(: line |:)2"), Not(HasSubstr("hush"))));
+  }
+}
+
+TEST_F(Secrets, PartOfOneIsNoSecret) {
+  const std::string line(64, 'Z');
+  for (const std::string& text :
+       {std::string("correct horse"), "# token\n" + line, line + "\n" + line.substr(20) + "\n"}) {
+    EXPECT_THAT(WhyRefused("metrics.token-file " + Write("many", text)), HasSubstr("line 1 "));
+  }
+  for (const std::string& text : {"= " + line, line + " # why", std::string("correct horse")})
+    EXPECT_THAT(WhyRefused("port 1\nraft.secret " + text), HasSubstr("a secret by itself"));
+  EXPECT_THAT(Load("metrics.token \"a b\" 'c'").value()->GetWords("metrics.token"),
+              ElementsAre("a b", "c"));
+  EXPECT_THAT(
+      Load("metrics.token-file " + Write("many", " short \r")).value()->GetWords("metrics.token"),
+      ElementsAre("short"));
+}
+
 TEST_F(Secrets, RefusalsDoNotRepeatThem) {
   for (const std::string lines :
-       {"requirepass = hush hush", "requirepass = \"hush", "port = 1\n requirepass = hush",
+       {"requirepass = hush hush", "requirepass = \"hush", "port = 1\n requirepass hush",
         "user anna on >hush ~cache:*", "requirepass = hush\nrequirepass-file = /s"}) {
     EXPECT_THAT(WhyRefused("[network]\n" + lines),
                 AllOf(HasSubstr("kiwi.conf:"), Not(HasSubstr("hush"))));
