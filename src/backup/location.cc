@@ -133,7 +133,6 @@ Result<Kind> KindOf(const std::string& location) {
     if (storage::IsDirectory(location)) return Kind::kFolder;
     return storage::IsRegularFile(location) ? Kind::kFile : Kind::kNothing;
   }
-  // List first, because the reply to HEAD gives no reason for a refusal.
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, s3::List(location));
   if (!names.empty()) return Kind::kFolder;
   KIWI_ASSIGN_OR_RETURN(const bool exists, s3::Exists(location));

@@ -1,6 +1,9 @@
 // This file signs its requests itself. CURLOPT_AWS_SIGV4 leaves most of the canonical request to
 // its caller in libcurl 7.88, and in 8.14 signs a plus sign, which continuation tokens have, as a
 // space.
+//
+// Replies are judged by S3's error code, because a proxy in front of the store sends the same HTTP
+// statuses with other meanings. For that reason there is no HEAD request, whose reply has no code.
 #include "backup/s3.h"
 
 #include <curl/curl.h>
@@ -15,7 +18,6 @@
 
 #include <algorithm>
 #include <array>
-#include <cctype>
 #include <cstdlib>
 #include <ctime>
 #include <map>
@@ -26,6 +28,7 @@
 #include <utility>
 
 #include "backup/target.h"
+#include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
@@ -138,14 +141,10 @@ Result<Settings> ReadSettings() {
 
 // --- encodings ---
 
-std::string PercentEncoded(std::string_view text) {
-  std::string encoded;
-  for (const char c : text) {
-    const auto byte = static_cast<unsigned char>(c);
-    const bool plain = std::isalnum(byte) != 0 || c == '-' || c == '.' || c == '_' || c == '~';
-    encoded += plain ? std::string(1, c) : fmt::format("%{:02X}", byte);
-  }
-  return encoded;
+std::string PercentEncoded(const std::string& text) {
+  const std::unique_ptr<char, decltype(&curl_free)> encoded(
+      curl_easy_escape(nullptr, text.c_str(), static_cast<int>(text.size())), curl_free);
+  return encoded ? encoded.get() : "";
 }
 
 // Returns no bytes if OpenSSL lacks the algorithm, as it lacks MD5 in FIPS mode.
@@ -228,7 +227,7 @@ class Xml {
 // --- requests ---
 
 constexpr long kConnectTimeoutS = 10;
-constexpr long kStallTimeoutS = 30;
+constexpr int64_t kStallTimeoutS = 30;
 constexpr uint64_t kAttemptsDefault = 8;
 constexpr int kStallsMax = 2;
 // Identifies the request that has written an object.
@@ -279,13 +278,28 @@ struct Response {
     if (transfer != CURLE_OK)
       return !Untrusted() && transfer != CURLE_URL_MALFORMAT &&
              transfer != CURLE_UNSUPPORTED_PROTOCOL;
-    constexpr std::array<std::string_view, 8> kCodes = {
-        "BadDigest",      "ConditionalRequestConflict", "InternalError", "SlowDown",
-        "RequestTimeout", "XAmzContentSHA256Mismatch",  "ExpiredToken",  "IDPCommunicationError"};
+    constexpr std::array<std::string_view, 7> kCodes = {"BadDigest",
+                                                        "InternalError",
+                                                        "SlowDown",
+                                                        "RequestTimeout",
+                                                        "ExpiredToken",
+                                                        "IDPCommunicationError",
+                                                        "XAmzContentSHA256Mismatch"};
+    // Some proxies answer 404 while the store behind them restarts.
     return (status >= 500 && status != 501) || status == 408 || status == 429 ||
-           std::ranges::count(kCodes, code) != 0;
+           (status == 404 && code.empty()) || std::ranges::count(kCodes, code) != 0;
   }
-  bool Missing() const { return status == 404 && code != "NoSuchBucket" && transfer == CURLE_OK; }
+  bool Missing() const { return code == "NoSuchKey"; }
+  std::string Header(const std::string& name) const {
+    const auto found = headers.find(name);
+    return found != headers.end() ? found->second : "";
+  }
+  // Drops the quotes. Ceph compares If-Match with the bare tag, and other stores accept both forms.
+  std::string Etag() const {
+    std::string etag = Header("etag");
+    std::erase(etag, '"');
+    return etag;
+  }
   // Returns true if the bucket is gone, or the object has moved to an offline storage class. Other
   // refusals, such as that of a wrong key or region, say nothing about the stored data.
   bool Irretrievable() const { return code == "NoSuchBucket" || code == "InvalidObjectState"; }
@@ -376,6 +390,21 @@ size_t OnHeader(char* bytes, size_t /*unit*/, size_t size, void* response) {
   return size;
 }
 
+// Aborts a transfer in which no byte moves for kStallTimeoutS. libcurl's own limit is at least one
+// byte per second, but S3 sends only an occasional blank while it completes an upload.
+struct StallWatch {
+  curl_off_t bytes = 0;
+  int64_t moved_ns = SystemClock().MonotonicNs();
+
+  static int OnProgress(void* self, curl_off_t /*to_receive*/, curl_off_t received,
+                        curl_off_t /*to_send*/, curl_off_t sent) {
+    StallWatch& watch = *static_cast<StallWatch*>(self);
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    if (std::exchange(watch.bytes, received + sent) != received + sent) watch.moved_ns = now_ns;
+    return now_ns - watch.moved_ns > kStallTimeoutS * 1'000'000'000 ? 1 : 0;
+  }
+};
+
 void SetConnectionOptions(CURL* curl, const Settings& settings) {
   if (!settings.ca_bundle.empty()) {
     curl_easy_setopt(curl, CURLOPT_CAINFO, settings.ca_bundle.c_str());
@@ -388,8 +417,6 @@ void SetConnectionOptions(CURL* curl, const Settings& settings) {
   curl_easy_setopt(curl, CURLOPT_USERAGENT, "kiwi");
   curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
   curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT, kConnectTimeoutS);
-  curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, 1L);
-  curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME, kStallTimeoutS);
 }
 
 // Fills in `code` and `failure` from the reply of the server.
@@ -425,11 +452,11 @@ Result<Response> Exchange(const Request& request, const std::string& url, curl_s
   CURL* const curl = handle.get();
   if (curl == nullptr) return Status(StatusCode::kNetwork, "cannot initialise libcurl");
   Response response;
+  StallWatch watch;
   std::array<char, CURL_ERROR_SIZE> error{};
   SetConnectionOptions(curl, settings);
   curl_easy_setopt(curl, CURLOPT_URL, url.c_str());
   curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
-  curl_easy_setopt(curl, CURLOPT_NOBODY, request.method == "HEAD" ? 1L : 0L);
   if (request.method.starts_with('P')) {
     curl_easy_setopt(curl, CURLOPT_POSTFIELDSIZE_LARGE,
                      static_cast<curl_off_t>(request.body.size()));
@@ -441,6 +468,9 @@ Result<Response> Exchange(const Request& request, const std::string& url, curl_s
   curl_easy_setopt(curl, CURLOPT_WRITEDATA, &response);
   curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, OnHeader);
   curl_easy_setopt(curl, CURLOPT_HEADERDATA, &response);
+  curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, StallWatch::OnProgress);
+  curl_easy_setopt(curl, CURLOPT_XFERINFODATA, &watch);
+  curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
   curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, error.data());
   response.transfer = curl_easy_perform(curl);
   curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &response.status);
@@ -450,6 +480,10 @@ Result<Response> Exchange(const Request& request, const std::string& url, curl_s
     ReadFailure(request, &response);
     return response;
   }
+  if (response.transfer == CURLE_ABORTED_BY_CALLBACK) {
+    response.transfer = CURLE_OPERATION_TIMEDOUT;
+    error = {};
+  }
   response.failure =
       fmt::format("cannot reach {}: {}{}", request.server,
                   error[0] != '\0' ? error.data() : curl_easy_strerror(response.transfer),
@@ -457,11 +491,15 @@ Result<Response> Exchange(const Request& request, const std::string& url, curl_s
   return response;
 }
 
+uint64_t AttemptsMax() {
+  uint64_t attempts = 0;
+  return ParseUint64(Variable("AWS_MAX_ATTEMPTS"), &attempts) ? attempts : kAttemptsDefault;
+}
+
 // Repeats `attempt` until it succeeds, fails for good, or has used up its attempts. Returns the
 // last response, also if that is a failure.
 Result<Response> WithRetries(FunctionRef<Result<Response>()> attempt) {
-  uint64_t attempts = 0;
-  if (!ParseUint64(Variable("AWS_MAX_ATTEMPTS"), &attempts)) attempts = kAttemptsDefault;
+  uint64_t attempts = AttemptsMax();
   int stalls = 0;
   for (runtime::Backoff backoff(100ms, 5s);; --attempts) {
     Result<Response> response = attempt();
@@ -477,7 +515,7 @@ Result<Response> AssumeRole(const WebIdentity& identity, const Settings& setting
   KIWI_ASSIGN_OR_RETURN(const std::string token, config::ReadConfigFile(identity.token_file));
   std::string form = fmt::format(
       "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleSessionName={}&WebIdentityToken={}",
-      PercentEncoded(identity.session_name), PercentEncoded(TrimSpaces(token)));
+      PercentEncoded(identity.session_name), PercentEncoded(std::string(TrimSpaces(token))));
   // Some stores take the permissions from the token, and need no role.
   if (!identity.role_arn.empty()) form += "&RoleArn=" + PercentEncoded(identity.role_arn);
   const Request request = {
@@ -547,7 +585,7 @@ Result<Response> SendOnce(const Request& request) {
   const std::string url = HttpUrl(settings, name, request.query);
   const HeaderList headers = HeadersOf(request, url, settings);
   Result<Response> response = Exchange(request, url, headers.get(), settings);
-  // The key may have been revoked. The status must tell, because a reply to HEAD has no error code.
+  // The key may have been revoked, for which stores have many error codes.
   if (response.ok() && response->status >= 400 && response->status <= 403) temporary_key.Distrust();
   return response;
 }
@@ -569,6 +607,11 @@ Status MalformedReply(const std::string& url) {
   return {StatusCode::kNetwork, url + ": the reply is not that of an S3 server"};
 }
 
+// Asks whether an object exists, and for its metadata.
+Request FirstByteOf(const std::string& url) {
+  return {.method = "GET", .url = url, .headers = {{"range", "bytes=0-0"}}};
+}
+
 // --- writes ---
 
 const std::string& ProcessId() {
@@ -580,34 +623,59 @@ std::string NewWriteId() { return fmt::format("{}-{:016x}", ProcessId(), Entropy
 
 // Sends the request that makes an object visible, on the condition that Put describes. If the
 // reply to a successful attempt is lost, the retry fails that condition. The object's `write_id`
-// tells this case from a conflict.
+// tells this case from a conflict. Returns kAborted if the whole write must be repeated.
 Result<std::string> Publish(Request request, const std::string& write_id,
                             const std::optional<std::string>& expected_etag) {
   const char* const condition = expected_etag == "" ? "if-none-match" : "if-match";
   if (expected_etag) request.headers[condition] = expected_etag->empty() ? "*" : *expected_etag;
   KIWI_ASSIGN_OR_RETURN(Response response, Send(request));
-  if (response.status == 501 && request.headers.erase(condition) != 0) {
+  if (response.code == "NotImplemented" && request.headers.erase(condition) != 0) {
     KIWI_ASSIGN_OR_RETURN(response, Send(request));
   }
-  if (response.failure.empty()) return response.headers["etag"];
-  if (response.status != 412 && !response.Missing()) return response.ToStatus(request.url);
+  // The status 200 alone proves nothing. It may come from a proxy, and it precedes the outcome of
+  // a completion. Without the rest of the reply, the object must tell.
+  const bool confirmed = request.method == "PUT"
+                             ? !response.Etag().empty()
+                             : Xml(response.body).Has("/CompleteMultipartUploadResult");
+  if (response.failure.empty() && confirmed) return response.Etag();
+  const Status refusal =
+      response.failure.empty() ? MalformedReply(request.url) : response.ToStatus(request.url);
+  const Status repeat(StatusCode::kAborted, std::string(refusal.message()));
+  if (response.code == "ConditionalRequestConflict") return repeat;
+  const bool refused = response.code == "PreconditionFailed" || response.Missing();
+  const bool upload_ended = response.code == "NoSuchUpload";
+  if (!refused && !upload_ended && !response.failure.empty()) return refusal;
 
-  KIWI_ASSIGN_OR_RETURN(Response found, Send({.method = "HEAD", .url = request.url}));
+  KIWI_ASSIGN_OR_RETURN(const Response found, Send(FirstByteOf(request.url)));
   if (found.Missing() && request.headers.contains("if-match"))
     return Status(StatusCode::kNotFound, request.url + " has been deleted");
-  if (!found.failure.empty()) return response.ToStatus(request.url);
-  const std::string& writer = found.headers[kWriteIdHeader];
-  if (writer == write_id) return found.headers["etag"];
+  if (found.Missing() && upload_ended) return repeat;
+  if (!found.failure.empty() || found.Etag().empty()) return refusal;
+  const std::string writer = found.Header(kWriteIdHeader);
+  if (writer == write_id) return found.Etag();
+  if (!expected_etag || found.Etag() == expected_etag) return refusal;
   if (writer.starts_with(ProcessId()))
     return Status(StatusCode::kNetwork, request.url + ": an earlier write has arrived late");
   return Status(StatusCode::kBusy, request.url + " was written by another process");
 }
 
+// Repeats `write` while it returns kAborted. After a conflict, Amazon S3 no longer completes a
+// multipart upload, so repeating the last request would not do.
+Result<std::string> RepeatAborted(FunctionRef<Result<std::string>()> write) {
+  runtime::Backoff backoff(100ms, 5s);
+  for (uint64_t attempts = AttemptsMax();; --attempts) {
+    Result<std::string> etag = write();
+    if (etag.status().code() != StatusCode::kAborted) return etag;
+    if (attempts <= 1) return Status(StatusCode::kNetwork, std::string(etag.status().message()));
+    runtime::Pause(backoff.Next());
+  }
+}
+
 constexpr uint64_t kPartBytesMin = 8 << 20;
 constexpr uint64_t kPartsMax = 10'000;
 
-Status UploadParts(const std::string& url, const storage::FileReader& file,
-                   const std::string& upload_id, const std::string& write_id) {
+Result<std::string> UploadParts(const std::string& url, const storage::FileReader& file,
+                                const std::string& upload_id, const std::string& write_id) {
   const uint64_t part_bytes = std::max(kPartBytesMin, file.size() / kPartsMax + 1);
   std::string parts;
   for (uint64_t offset = 0; offset < file.size(); offset += part_bytes) {
@@ -622,12 +690,23 @@ Status UploadParts(const std::string& url, const storage::FileReader& file,
                          response.headers["etag"]);
   }
   const std::string body = "<CompleteMultipartUpload>" + parts + "</CompleteMultipartUpload>";
-  KIWI_RETURN_IF_ERROR(
-      Publish({.method = "POST", .url = url, .query = {{"uploadId", upload_id}}, .body = body},
-              write_id, "")
-          .status());
-  // The status 200 precedes the outcome, so a reply that was cut short looks like a success.
-  return Call({.method = "HEAD", .url = url}).status();
+  return Publish({.method = "POST", .url = url, .query = {{"uploadId", upload_id}}, .body = body},
+                 write_id, "");
+}
+
+Result<std::string> UploadInParts(const std::string& url, const storage::FileReader& file,
+                                  const std::string& write_id) {
+  KIWI_ASSIGN_OR_RETURN(const Response begun, Call({.method = "POST",
+                                                    .url = url,
+                                                    .query = {{"uploads", ""}},
+                                                    .headers = {{kWriteIdHeader, write_id}}}));
+  const std::string upload_id = Xml(begun.body).Text("/InitiateMultipartUploadResult/UploadId");
+  if (upload_id.empty()) return MalformedReply(url);
+  Result<std::string> etag = UploadParts(url, file, upload_id, write_id);
+  // The parts of an unfinished upload are invisible, but take up space.
+  if (!etag.ok())
+    (void)SendOnce({.method = "DELETE", .url = url, .query = {{"uploadId", upload_id}}});
+  return etag;
 }
 
 }  // namespace
@@ -637,9 +716,10 @@ Result<Download> Get(const std::string& url, uint64_t offset, uint64_t size) {
   if (size != 0) request.headers["range"] = fmt::format("bytes={}-{}", offset, offset + size - 1);
   KIWI_ASSIGN_OR_RETURN(Response response, Send(request));
   if (response.Missing()) return Status(StatusCode::kNotFound, url + " does not exist");
-  if (response.status == 416) return Download();  // The object has no byte at `offset`.
+  if (response.code == "InvalidRange") return Download();  // The object has no byte at `offset`.
   KIWI_RETURN_IF_ERROR(response.ToStatus(url));
-  Download download = {.bytes = std::move(response.body), .etag = response.headers["etag"]};
+  Download download = {.bytes = std::move(response.body), .etag = response.Etag()};
+  if (download.etag.empty()) return MalformedReply(url);
   download.object_bytes = download.bytes.size();
   if (response.status != 206 && offset == 0) return download;
   const std::string& range = response.headers["content-range"];
@@ -654,9 +734,12 @@ Result<Download> Get(const std::string& url, uint64_t offset, uint64_t size) {
 Result<bool> Exists(const std::string& url) {
   KIWI_ASSIGN_OR_RETURN(const ObjectName name, ParseUrl(url));
   if (name.key.empty()) return false;
-  KIWI_ASSIGN_OR_RETURN(const Response response, Send({.method = "HEAD", .url = url}));
+  KIWI_ASSIGN_OR_RETURN(const Response response, Send(FirstByteOf(url)));
   if (response.Missing()) return false;
+  // The object is empty, or in an offline storage class.
+  if (response.code == "InvalidRange" || response.code == "InvalidObjectState") return true;
   KIWI_RETURN_IF_ERROR(response.ToStatus(url));
+  if (response.Etag().empty()) return MalformedReply(url);
   return true;
 }
 
@@ -690,9 +773,9 @@ Result<std::vector<std::string>> List(const std::string& url) {
 Result<std::string> Put(const std::string& url, std::string_view bytes,
                         const std::optional<std::string>& expected_etag) {
   const std::string write_id = NewWriteId();
-  return Publish(
-      {.method = "PUT", .url = url, .headers = {{kWriteIdHeader, write_id}}, .body = bytes},
-      write_id, expected_etag);
+  const Request request = {
+      .method = "PUT", .url = url, .headers = {{kWriteIdHeader, write_id}}, .body = bytes};
+  return RepeatAborted([&] { return Publish(request, write_id, expected_etag); });
 }
 
 Status Upload(const std::string& url, const storage::FileReader& file) {
@@ -701,17 +784,7 @@ Status Upload(const std::string& url, const storage::FileReader& file) {
     return Put(url, bytes, "").status();
   }
   const std::string write_id = NewWriteId();
-  KIWI_ASSIGN_OR_RETURN(const Response begun, Call({.method = "POST",
-                                                    .url = url,
-                                                    .query = {{"uploads", ""}},
-                                                    .headers = {{kWriteIdHeader, write_id}}}));
-  const std::string upload_id = Xml(begun.body).Text("/InitiateMultipartUploadResult/UploadId");
-  if (upload_id.empty()) return MalformedReply(url);
-  const Status status = UploadParts(url, file, upload_id, write_id);
-  // The parts of an unfinished upload are invisible, but take up space.
-  if (!status.ok())
-    (void)SendOnce({.method = "DELETE", .url = url, .query = {{"uploadId", upload_id}}});
-  return status;
+  return RepeatAborted([&] { return UploadInParts(url, file, write_id); }).status();
 }
 
 Status Delete(const std::string& url) {

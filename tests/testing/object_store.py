@@ -1,6 +1,6 @@
-"""Object stores on loopback: an imitation of S3 that can fail on demand, and SeaweedFS.
+"""Object stores on loopback: an imitation of S3 that can fail on demand, SeaweedFS, and Ceph.
 
-Both use TLS and verify signatures. `env` holds the variables with which Kiwi reaches the bucket at URL.
+All use TLS and verify signatures. `env` holds the variables with which Kiwi reaches the bucket at URL.
 """
 import base64
 import contextlib
@@ -9,6 +9,7 @@ import hmac
 import http.client
 import http.server
 import json
+import os
 import re
 import secrets
 import ssl
@@ -16,6 +17,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+import uuid
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
@@ -57,7 +59,7 @@ def etag(data):
 
 
 class Refusal(Exception):
-    """An error reply. The arguments are the HTTP status and S3's code."""
+    """An error reply. The arguments are the HTTP status and S3's code, which is None for the reply of a proxy."""
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
@@ -72,7 +74,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.resource = urllib.parse.unquote(url.path)
         self.bucket, _, self.key = self.resource[1:].partition("/")
         self.query = dict(urllib.parse.parse_qsl(url.query, keep_blank_values=True))
-        self.loses_reply = False
+        self.loses_reply, self.blanks = False, 0
         try:
             with store.lock:
                 if self.bucket:
@@ -81,15 +83,19 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                 status, headers, body = store.answer(self) if self.bucket else store.assume_role(self)
         except Refusal as refusal:
             status, code = refusal.args
-            headers, body = {}, f"<Error><Code>{code}</Code><Message>refused</Message></Error>".encode()
+            headers = {}
+            body = f"<Error><Code>{code}</Code><Message>refused</Message></Error>".encode() if code else b"a page"
         self.send_response(status)
-        for name, value in (headers | {"Content-Length": len(body) + self.loses_reply}).items():
+        for name, value in (headers | {"Content-Length": self.blanks + len(body) + self.loses_reply}).items():
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(b"" if self.command == "HEAD" else body)
+        for _ in range(self.blanks):
+            self.wfile.write(b" ")
+            time.sleep(5)
+        self.wfile.write(body)
         self.close_connection |= self.loses_reply
 
-    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve
+    do_GET = do_PUT = do_POST = do_DELETE = _serve
 
     def log_message(self, *unused):
         pass
@@ -98,7 +104,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 class FakeS3:
     """One bucket in memory. `objects` maps keys to bytes, and `credentials` key ids to a secret and a session token.
 
-    `before` is called with each request. It may raise a Refusal, or set the request's `loses_reply`.
+    `before` is called with each request. It may raise a Refusal, or set the request's `loses_reply`, or the
+    number of `blanks` that precede the body, five seconds apart.
     The path / is STS. It issues keys of ROLE for `web_token`, and says that they last `key_seconds`.
     """
 
@@ -218,7 +225,8 @@ class FakeS3:
         return self._store(request, b"".join(chosen), metadata)
 
     def _store(self, request, data, metadata):
-        present = etag(self.objects[request.key]) if request.key in self.objects else None
+        # Like Ceph, this store compares If-Match with the tag without its quotes.
+        present = etag(self.objects[request.key]).strip('"') if request.key in self.objects else None
         if request.headers.get("if-match", present) != present or (present and "if-none-match" in request.headers):
             raise Refusal(412, "PreconditionFailed")
         self.objects[request.key], self._metadata[request.key] = data, metadata
@@ -238,18 +246,13 @@ class FakeS3:
         return 206, headers | {"Content-Range": f"bytes {first}-{first + len(part) - 1}/{len(data)}"}, part
 
 
-class SeaweedFS:
-    """A SeaweedFS server with one bucket, and with its data and its log in `folder`."""
+class RealStore:
+    """A store with one bucket, and with its data and its logs in `folder`. A subclass implements `start`."""
 
     def __init__(self, folder):
-        self.folder = folder
-        self._ports = {name: free_port() for part in ("master", "volume", "filer", "s3")
-                       for name in (f"{part}.port", f"{part}.port.grpc")}
-        self._process = None
-        self.env = environment(self._ports["s3.port"])
+        self.folder, self.port, self._processes = folder, free_port(), []
+        self.env = environment(self.port)
         folder.mkdir()
-        (folder / "s3.json").write_text(json.dumps({"identities": [{
-            "name": "kiwi", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}]}))
 
     def __enter__(self):
         try:
@@ -262,31 +265,26 @@ class SeaweedFS:
     def __exit__(self, *unused):
         self.kill()
 
-    def start(self):
-        """Starts the server, and waits until it stores and returns an object."""
-        certificate = certificates.node()
-        options = self._ports | {
-            "dir": self.folder, "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.telemetry": "false",
-            "master.volumeSizeLimitMB": 256, "volume.max": 100, "s3.port.iceberg": 0, "s3.config": "s3.json",
-            "s3.cert.file": certificate.cert, "s3.key.file": certificate.key}
+    def _spawn(self, *command, env=None):
         with open(self.folder / "server.log", "ab") as log:
-            self._process = subprocess.Popen(
-                [paths.peer("seaweedfs"), "server", "-s3", *(f"-{name}={value}" for name, value in options.items())],
-                cwd=self.folder, stdout=log, stderr=log)
+            self._processes.append(subprocess.Popen(command, cwd=self.folder, env=env, stdout=log, stderr=log))
 
+    def _await_service(self):
+        """Waits until the store accepts and returns an object."""
         def serves():
-            assert self._process.poll() is None, (self.folder / "server.log").read_text()
+            assert all(one.poll() is None for one in self._processes), (self.folder / "server.log").read_text()
             try:
                 self.request("PUT", "")
                 return self.request("PUT", "/probe", bytes(4096))[0] == self.request("GET", "/probe")[0] == 200
             except (OSError, http.client.HTTPException):
                 return False
-        wait_until("SeaweedFS serves", serves, seconds=180, pause=0.2)
+        wait_until(f"{type(self).__name__} serves", serves, seconds=180, pause=0.2)
 
     def kill(self):
-        if self._process:
-            self._process.kill()
-            self._process.wait()
+        while self._processes:
+            process = self._processes.pop()
+            process.kill()
+            process.wait()
 
     def get(self, key):
         return self.request("GET", f"/{key}")[1]
@@ -303,7 +301,7 @@ class SeaweedFS:
 
     def request(self, method, path, body=b""):
         """Sends a request for `path` within the bucket, and returns the status and the body of the reply."""
-        host, resource = f"127.0.0.1:{self._ports['s3.port']}", f"/{BUCKET}{path}"
+        host, resource = f"127.0.0.1:{self.port}", f"/{BUCKET}{path}"
         now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         headers = {"host": host, "x-amz-content-sha256": hashlib.sha256(body).hexdigest(), "x-amz-date": now}
         headers["authorization"] = (
@@ -314,3 +312,63 @@ class SeaweedFS:
             connection.request(method, resource, body, headers)
             reply = connection.getresponse()
             return reply.status, reply.read()
+
+
+class SeaweedFS(RealStore):
+    def __init__(self, folder):
+        super().__init__(folder)
+        self._ports = {name: self.port if name == "s3.port" else free_port()
+                       for part in ("master", "volume", "filer", "s3")
+                       for name in (f"{part}.port", f"{part}.port.grpc")}
+        (folder / "s3.json").write_text(json.dumps({"identities": [{
+            "name": "kiwi", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Admin"]}]}))
+
+    def start(self):
+        certificate = certificates.node()
+        options = self._ports | {
+            "dir": self.folder, "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.telemetry": "false",
+            "master.volumeSizeLimitMB": 256, "volume.max": 100, "s3.port.iceberg": 0, "s3.config": "s3.json",
+            "s3.cert.file": certificate.cert, "s3.key.file": certificate.key}
+        self._spawn(paths.peer("seaweedfs"), "server", "-s3", *(f"-{name}={value}" for name, value in options.items()))
+        self._await_service()
+
+
+class Ceph(RealStore):
+    """A monitor, an OSD that keeps its data in memory, and the S3 gateway. It can be started only once."""
+
+    TREE = paths.ROOT / ".cache" / "ceph"  # deps/ceph.sh unpacks it.
+
+    def _write_configuration(self, libraries):
+        certificate = certificates.node()
+        options = {
+            "fsid": uuid.uuid4(), "mon_host": f"v2:127.0.0.1:{free_port()}", "run_dir": self.folder,
+            "log_file": "", "mon_cluster_log_file": "", "admin_socket": "", "crash_dir": self.folder,
+            "mon_data": self.folder / "mon", "osd_data": self.folder / "osd", "rgw_data": self.folder,
+            "plugin_dir": libraries / "ceph", "erasure_code_dir": libraries / "ceph" / "erasure-code",
+            "osd_class_dir": libraries / "rados-classes", "ms_bind_msgr1": "false",
+            **{f"auth_{side}_required": "none" for side in ("cluster", "service", "client")},
+            "ms_mon_client_mode": "crc",  # The gateway's default needs keys for the monitor.
+            "osd_objectstore": "memstore", "osd_crush_chooseleaf_type": 0, "osd_pool_default_size": 1,
+            "osd_pool_default_pg_num": 1, "osd_pool_default_pgp_num": 1, "mon_data_avail_crit": 0,
+            "rgw_frontends": f"beast ssl_endpoint=127.0.0.1:{self.port} ssl_certificate={certificate.cert} "
+                             f"ssl_private_key={certificate.key}"}
+        lines = ["[global]", *(f"{name} = {value}" for name, value in options.items()),
+                 "[osd]", "public_addr = 127.0.0.1", "cluster_addr = 127.0.0.1", ""]
+        (self.folder / "ceph.conf").write_text("\n".join(lines))
+
+    def start(self):
+        (libraries,) = (self.TREE / "usr" / "lib").glob("*-linux-gnu")
+        self._write_configuration(libraries)
+        env = os.environ | {"CEPH_CONF": str(self.folder / "ceph.conf"), "PATH": str(self.TREE / "usr" / "bin"),
+                            "LD_LIBRARY_PATH": f"{libraries}:{libraries}/ceph:{self.TREE}/lib/{libraries.name}"}
+        (self.folder / "osd").mkdir()
+        for daemon in (["ceph-mon", "--id", "a"], ["ceph-osd", "--id", "0"]):
+            subprocess.run([*daemon, "--mkfs", "--no-mon-config"], env=env, check=True, timeout=120)
+            self._spawn(*daemon, "-f", "--no-mon-config", env=env)
+        subprocess.run(["radosgw-admin", "user", "create", "--uid=kiwi", "--display-name=kiwi",
+                        f"--access-key={KEY_ID}", f"--secret={SECRET}"], env=env, check=True, timeout=180)
+        self._spawn("radosgw", "-f", env=env)
+        self._await_service()
+        sockets = subprocess.run(["ss", "-Hltunp"], capture_output=True, text=True, check=True).stdout.splitlines()
+        own = [line for line in sockets if any(f"pid={one.pid}," in line for one in self._processes)]
+        assert own and all(line.split()[4].startswith("127.0.0.1:") for line in own), own

@@ -177,8 +177,8 @@ def test_the_alerts_and_the_dashboards_are_those_of_the_guide():
 @pytest.mark.parametrize("credentials, variable", [
     ({"existingSecret": "aws", "caKey": "ca.crt"}, "AWS_CA_BUNDLE"), ({"roleArn": "r"}, "AWS_WEB_IDENTITY_TOKEN_FILE")])
 def test_a_bucket_replaces_the_claims_and_the_ids_can_be_left_to_openshift(credentials, variable):
-    objects = render({"s3": {"url": "s3://b/p/"} | credentials, "archive": ON, "backup": ON,
-                      "recover": {"generation": 1, "from": "archive"},
+    objects = render({"s3": {"url": "s3://b/p/", "endpoint": "https://store"} | credentials, "archive": ON,
+                      "backup": ON, "recover": {"generation": 1, "from": "archive"},
                       "podSecurityContext": dict.fromkeys(("runAsUser", "runAsGroup", "fsGroup"))})
     assert not re.search(r"'PersistentVolumeClaim'|\b10001\b|/backups", str(objects))
     pods = pods_of(objects)
@@ -186,6 +186,7 @@ def test_a_bucket_replaces_the_claims_and_the_ids_can_be_left_to_openshift(crede
                            ("backup", "prefix=s3://b/p/backup/kiwi-backup")]:
         assert location in container_of(pods[name])["command"][-1]
         assert {"/tmp", env_of(pods[name])[variable].rpartition("/")[0]} <= set(mounts_of(pods[name]))
+        assert [key for key in env_of(pods[name]) if "ENDPOINT" in key] == ["AWS_ENDPOINT_URL_S3"], "not that of STS"
     assert variable not in env_of(pods["server"])
 
 

@@ -10,7 +10,7 @@ import pytest
 from testing.ctl import ctl, ctl_command, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
-from testing.object_store import KEY_ID, ROLE, SECRET, URL, FakeS3, Refusal, SeaweedFS
+from testing.object_store import KEY_ID, ROLE, SECRET, URL, Ceph, FakeS3, Refusal, SeaweedFS
 from testing.resp import ok
 from testing.server import PROCESS_SECONDS, Server
 from testing.wait import join_all, wait_until
@@ -36,6 +36,12 @@ def store(monkeypatch):
 def seaweedfs(tmp_path, monkeypatch):
     with SeaweedFS(tmp_path / "seaweedfs") as server:
         yield use(server, monkeypatch)
+
+
+@pytest.fixture
+def ceph(tmp_path, monkeypatch):
+    with Ceph(tmp_path / "ceph") as cluster:
+        yield use(cluster, monkeypatch)
 
 
 def refusing(method, pattern, status=503, code="SlowDown"):
@@ -122,12 +128,55 @@ def test_a_failed_upload_leaves_no_backup_and_a_lost_reply_is_harmless(node, sto
     seen = set()
 
     def lose_first_reply(request):
-        request.loses_reply = request.command != "HEAD" and (request.command, request.path) not in seen
+        request.loses_reply = (request.command, request.path) not in seen
         seen.add((request.command, request.path))
     store.before = lose_first_reply
     succeeded(ctl("backup", BACKUP, node=node))
     catch_up(node)
     assert restored_digest(BACKUP) == digest(node)
+
+
+def test_a_conflict_begins_a_new_upload(node, store):
+    ok(node.command("SET", "large", os.urandom(LARGE_BYTES)))
+    completed = []
+
+    def refuse_first_upload(request):
+        if request.command == "POST" and "uploadId" in request.query:
+            completed.append(request.query["uploadId"])
+            if completed[-1] == completed[0]:
+                raise Refusal(409, "ConditionalRequestConflict")
+    store.before = refuse_first_upload
+    succeeded(ctl("backup", BACKUP, node=node))
+    assert len(completed) == 2 and not store.uploads
+    assert restored_digest(BACKUP) == digest(node)
+
+
+@pytest.mark.slow
+def test_the_blanks_of_a_slow_completion_are_progress(node, store):
+    ok(node.command("SET", "large", os.urandom(LARGE_BYTES)))
+    completions = []
+
+    def delay(request):
+        if request.command == "POST" and "uploadId" in request.query:
+            completions.append(request)
+            request.blanks = 8  # They take longer than the limit for a stall.
+    store.before = delay
+    succeeded(ctl("backup", BACKUP, node=node))
+    assert len(completions) == 1 and store.keys()
+
+
+@pytest.mark.parametrize("status", [200, 404, 412, 416])
+def test_the_page_of_a_proxy_says_nothing_about_the_archive(node, store, tmp_path, status):
+    with Archiver(node, tmp_path / "archiver.log") as archiver:
+        archiver.await_line("stored a backup")
+        store.before = refusing(".*", "/manifest", status, None)
+        ok(node.command("SET", "during", 1))
+        message = "not that of an S3 server" if status == 200 else f"HTTP {status}"
+        archiver.await_line(message)
+        assert message in refusal(ctl("check", ARCHIVE))
+        store.before = working
+        archiver.await_write(node, "after")
+    assert restored_digest(ARCHIVE) == digest(node)
 
 
 def test_wrong_settings_are_named(node, store, monkeypatch, tmp_path):
@@ -348,6 +397,29 @@ def test_seaweedfs_stores_backups_and_refuses_a_wrong_key(start_shards, seaweedf
     assert single in refusal(ctl("check", single))
     seaweedfs.kill()
     assert "cannot reach the object store" in refusal(ctl("backup", f"{URL}/other", node=shards.leader(0)))
+
+
+@pytest.mark.suite("durability")
+@pytest.mark.heavy
+def test_ceph_stores_backups_and_archives_and_fences_a_second_archiver(node, ceph, tmp_path):
+    ok(node.command("SET", "large", os.urandom(2 * LARGE_BYTES)))
+    assert "SignatureDoesNotMatch" in refusal(ctl("backup", BACKUP, node=node, env={"AWS_SECRET_ACCESS_KEY": "x"}))
+    succeeded(ctl("backup", BACKUP, node=node))
+    assert "exists already" in refusal(ctl("backup", BACKUP, node=node))
+    assert restored_digest(BACKUP) == digest(node)
+    test_one_of_two_archivers_stops(node, ceph, tmp_path)
+
+    expected = digest(node)
+    ok(node.command("FLUSHALL"))
+    catch_up(node)
+    position = succeeded(ctl("log", ARCHIVE, "--match", "flushall")).split()[0]
+    recover([node], "--from", ARCHIVE, "--until-index", position)
+    assert digest(node) == expected
+    with Archiver(node, tmp_path / "last.log") as archiver:
+        archiver.await_line("stored a backup")
+        ceph.delete("archive/manifest")
+        wait_until("the archiver stops", lambda: node.command("INCR", "n") and archiver.process.poll() is not None)
+        assert "has been deleted" in archiver.log.read_text()
 
 
 @pytest.mark.suite("durability")

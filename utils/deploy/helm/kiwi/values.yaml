@@ -159,7 +159,7 @@ s3:
   # Instead of keys: a role that the pods assume with a web identity token. It must trust both service accounts.
   roleArn: ""
   region: ""
-  # Empty: Amazon S3.
+  # Empty: Amazon S3. For another STS than Amazon's, set AWS_ENDPOINT_URL_STS in extraEnv.
   endpoint: ""
   # The key in that Secret that holds the endpoint's CA. Empty: the public CAs.
   caKey: ""

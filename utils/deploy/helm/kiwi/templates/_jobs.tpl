@@ -23,7 +23,7 @@
 - {name: AWS_REGION, value: {{ quote . }}}
 {{- end }}
 {{- with .endpoint }}
-- {name: AWS_ENDPOINT_URL, value: {{ quote . }}}
+- {name: AWS_ENDPOINT_URL_S3, value: {{ quote . }}}
 {{- end }}
 {{- with .caKey }}
 - {name: AWS_CA_BUNDLE, value: /etc/kiwi/s3/{{ . }}}
