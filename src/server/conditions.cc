@@ -163,12 +163,14 @@ std::optional<std::string> DescribeHiddenDatabases(keyspace::Keyspace& keyspace)
 std::string DescribeExpiry(const tls::Store& store, int64_t now_s) {
   const std::shared_ptr<const tls::Context> context = store.current()->context;
   if (context == nullptr) return {};
-  const std::vector<tls::Expiry> expiries = context->expiries();
-  const auto first = std::ranges::min_element(expiries, {}, &tls::Expiry::unix_s);
-  if (first == expiries.end() || first->unix_s - now_s >= kCertificateNoticeS) return {};
-  if (first->unix_s <= now_s) return "the " + first->certificate + " certificate has expired";
-  return fmt::format("the {} certificate expires in {} hours", first->certificate,
-                     (first->unix_s - now_s) / 3600);
+  std::string due;
+  for (const tls::Expiry& expiry : context->ExpiriesAt(now_s)) {
+    const int64_t left_s = expiry.unix_s - now_s;
+    if (left_s >= kCertificateNoticeS) continue;
+    due += fmt::format("{}the {} certificate ", due.empty() ? "" : ", and ", expiry.certificate);
+    due += left_s <= 0 ? "has expired" : fmt::format("expires in {} hours", left_s / 3600);
+  }
+  return due;
 }
 
 }  // namespace

@@ -65,11 +65,11 @@ class CA:
     With a `parent`, it is an intermediate CA.
     """
 
-    def __init__(self, folder, name="ca", parent=None):
+    def __init__(self, folder, name="ca", parent=None, days=3650):
         self.folder = pathlib.Path(folder)
         self.folder.mkdir(parents=True, exist_ok=True)
         self._key = ec.generate_private_key(ec.SECP256R1())
-        builder, self._subject = _builder(name, self._key, 3650)
+        builder, self._subject = _builder(name, self._key, days)
         signs_certificates = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
         builder = builder.add_extension(x509.BasicConstraints(True, None), True).add_extension(signs_certificates, True)
         self.file = (parent or self)._sign(builder, name)

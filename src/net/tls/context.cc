@@ -57,13 +57,32 @@ Expiry OwnExpiry(std::string name, SSL_CTX* context) {
   return first;
 }
 
-Expiry CaExpiry(SSL_CTX* context) {
-  Expiry first{.certificate = "ca"};
+std::vector<X509*> TrustedBy(SSL_CTX* context) {
+  std::vector<X509*> trusted;
   STACK_OF(X509_OBJECT)* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int i = 0; i < sk_X509_OBJECT_num(all); ++i) {
-    KeepEarlier(X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i)), &first);
+    if (X509* const ca = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i))) trusted.push_back(ca);
   }
-  return first;
+  return trusted;
+}
+
+// Returns true if `trusted` has a later certificate for the same name and key.
+bool IsRenewed(const X509* ca, const std::vector<X509*>& trusted) {
+  return std::ranges::any_of(trusted, [ca](const X509* other) {
+    return X509_subject_name_cmp(ca, other) == 0 && NotAfter(other) > NotAfter(ca) &&
+           EVP_PKEY_eq(X509_get0_pubkey(ca), X509_get0_pubkey(other)) == 1;
+  });
+}
+
+// Returns true if `ca` has issued the context's own certificate, or one of its chain.
+bool HasIssuedOwn(X509* ca, SSL_CTX* context) {
+  X509* const own = context != nullptr ? SSL_CTX_get0_certificate(context) : nullptr;
+  if (own == nullptr) return false;
+  STACK_OF(X509)* const chain = ChainOf(context);
+  for (int i = 0; i < sk_X509_num(chain); ++i) {
+    if (X509_check_issued(ca, sk_X509_value(chain, i)) == X509_V_OK) return true;
+  }
+  return X509_check_issued(ca, own) == X509_V_OK;
 }
 
 // Password callback for OpenSSL: copies the configured password. Without it, OpenSSL would prompt
@@ -286,16 +305,32 @@ Result<std::shared_ptr<const Context>> Context::Load(const ContextOptions& optio
   const auto context = std::make_shared<Context>();
   if (!options.server.cert_file.empty()) {
     KIWI_ASSIGN_OR_RETURN(context->server_, NewServerContext(options));
-    context->expiries_.push_back(OwnExpiry("server", context->server_.get()));
+    context->own_expiries_.push_back(OwnExpiry("server", context->server_.get()));
   }
   KIWI_ASSIGN_OR_RETURN(context->client_, NewClientContext(options));
   if (!options.client.cert_file.empty()) {
-    context->expiries_.push_back(OwnExpiry("client", context->client_.get()));
+    context->own_expiries_.push_back(OwnExpiry("client", context->client_.get()));
   }
-  if (!options.ca_cert_file.empty()) {
-    context->expiries_.push_back(CaExpiry(context->client_.get()));
+  if (options.ca_cert_file.empty()) return std::shared_ptr<const Context>(context);
+  const std::vector<X509*> trusted = TrustedBy(context->client_.get());
+  for (X509* const ca : trusted) {
+    if (IsRenewed(ca, trusted)) continue;
+    Expiry expiry{.certificate = "ca"};
+    KeepEarlier(ca, &expiry);
+    context->ca_expiries_.push_back(std::move(expiry));
+    if (HasIssuedOwn(ca, context->server_.get()) || HasIssuedOwn(ca, context->client_.get()))
+      context->needed_ca_unix_s_ = std::min(context->needed_ca_unix_s_, NotAfter(ca));
   }
+  std::ranges::sort(context->ca_expiries_, {}, &Expiry::unix_s);
   return std::shared_ptr<const Context>(context);
+}
+
+std::vector<Expiry> Context::ExpiriesAt(int64_t now_s) const {
+  std::vector<Expiry> expiries = own_expiries_;
+  if (ca_expiries_.empty()) return expiries;
+  const int64_t from_s = std::min({now_s + 1, needed_ca_unix_s_, ca_expiries_.back().unix_s});
+  expiries.push_back(*std::ranges::lower_bound(ca_expiries_, from_s, {}, &Expiry::unix_s));
+  return expiries;
 }
 
 }  // namespace kiwi::tls

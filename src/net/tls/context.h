@@ -43,7 +43,7 @@ struct ContextOptions {
 
 struct Expiry {
   std::string certificate;  // "server", "client" or "ca"
-  // Expiry time and hexadecimal serial number of the file's earliest-expiring certificate.
+  // Expiry time and hexadecimal serial number of the earliest-expiring certificate.
   int64_t unix_s = INT64_MAX;
   std::string serial = {};
 };
@@ -56,14 +56,20 @@ class Context {
   // valid.
   static Result<std::shared_ptr<const Context>> Load(const ContextOptions& options);
 
-  const std::vector<Expiry>& expiries() const { return expiries_; }
+  // Returns one entry for each configured file. Bundles of CAs keep expired roots, so a CA that has
+  // expired at the Unix time `now_s` counts only if one of our own certificates depends on it, or
+  // if no valid CA is left.
+  std::vector<Expiry> ExpiriesAt(int64_t now_s) const;
 
  private:
   friend class Session;
 
   std::shared_ptr<ssl_ctx_st> server_;  // null without a server certificate
   std::shared_ptr<ssl_ctx_st> client_;
-  std::vector<Expiry> expiries_;
+  std::vector<Expiry> own_expiries_;
+  std::vector<Expiry> ca_expiries_;  // In ascending order.
+  // The earliest expiry among the CAs that must stay valid.
+  int64_t needed_ca_unix_s_ = INT64_MAX;
 };
 
 }  // namespace kiwi::tls

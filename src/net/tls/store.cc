@@ -82,7 +82,7 @@ void Store::AddStats(int64_t now_s, metrics::Report& out) const {
              reload_failed());
   const std::shared_ptr<const Context> context = current()->context;
   const std::vector<Expiry> expiries =
-      context != nullptr ? context->expiries() : std::vector<Expiry>();
+      context != nullptr ? context->ExpiriesAt(now_s) : std::vector<Expiry>();
   rows.Gauges(
       {"kiwi_tls_certificate_expiry_time_seconds",
        "Time at which the server, client or CA certificate in use expires, in seconds since 1970."},

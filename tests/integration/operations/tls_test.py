@@ -241,6 +241,27 @@ def test_config_set_replaces_the_certificate_or_changes_nothing(node, client):
     assert client.command("PING") == "PONG"
 
 
+def test_only_an_expired_ca_in_use_raises_a_condition(start_node, tmp_path):
+    ca, unrelated = certificates.shared_ca(), certificates.CA(tmp_path, "unrelated", days=-1)
+    bundle, fresh = tmp_path / "bundle.crt", ca.issue("fresh", days=300)
+    bundle.write_bytes(ca.file.read_bytes() + unrelated.file.read_bytes())
+    node = start_node(fresh.server_args() | {"tls-ca-cert-file": bundle, "tls-port": free_port()})
+
+    def use(certificate):
+        ok(node.command("CONFIG", "SET", "tls-cert-file", certificate.cert, "tls-key-file", certificate.key))
+
+    def says(text):
+        return wait_until(f"the node says: {text}", lambda: text in str(node.command("RAFT.STATUS")))
+    with node.client() as client:
+        assert int(info(client)["tls_ca_cert_expires_in_seconds"]) > 3000 * 86400
+    use(ca.issue("due", days=3))
+    says("the server certificate expires in 71 hours'")
+    use(unrelated.issue("orphan", days=3))
+    says("the server certificate expires in 71 hours, and the ca certificate has expired")
+    use(fresh)
+    wait_until("the condition ends", lambda: "certificate-expiring" not in str(node.command("RAFT.STATUS")))
+
+
 def test_changed_files_are_loaded_unless_they_are_bad(start_node):
     live, renewed = certificates.shared_ca().issue("live", days=3), certificates.shared_ca().issue("renewed", days=90)
     node = start_node(live.server_args() | {"metrics.port": free_port()}, tls=True)
