@@ -1,5 +1,6 @@
 #include "net/connection.h"
 
+#include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/ioctl.h>
@@ -90,7 +91,9 @@ void Connection::OnEvent(void* owner, int status, int events) {
     socklen_t length = sizeof error;
     getsockopt(self->fd_, SOL_SOCKET, SO_ERROR, &error, &length);
     self->OnSocketError(error != 0 ? error : ECONNRESET);
-    return;
+    if (self->state_ != State::kOpen) return;
+    self->UpdateWatch(/*stop_reading=*/false);  // libuv stops polling after an error.
+    events = UV_READABLE | (self->backlogged_ ? UV_WRITABLE : 0);
   }
   if ((events & UV_WRITABLE) != 0 && self->Flush()) self->OnFlushed();
   if ((events & UV_READABLE) != 0 && self->state_ == State::kOpen) self->OnReadable();
@@ -194,16 +197,17 @@ size_t Connection::Read(const BatchedRead* batched) {
   }
   const int error = errno;
   input_.Park(loop_->slab);
-  if (n == 0) {
-    input_ended_ = true;
-    UpdateWatch(/*stop_reading=*/true);
-    if (handler_ != nullptr) {
-      handler_->OnEndOfInput(*this);
-    } else {
-      Close(Status(StatusCode::kNetwork, "closed by the peer"));
-    }
-  } else if (error != EAGAIN && error != EWOULDBLOCK && error != EINTR) {
-    OnSocketError(error);
+  if (n < 0) {
+    if (error == EAGAIN || error == EWOULDBLOCK || error == EINTR) return 0;
+    OnSocketError(error);  // The kernel reports an error only after the last byte.
+    if (state_ == State::kClosing) return 0;
+  }
+  input_ended_ = true;
+  UpdateWatch(/*stop_reading=*/true);
+  if (handler_ != nullptr) {
+    handler_->OnEndOfInput(*this);
+  } else {
+    Close(Status(StatusCode::kNetwork, "closed by the peer"));
   }
   return 0;
 }
@@ -310,6 +314,12 @@ void Connection::WriteShared(std::shared_ptr<const void> owner, std::string_view
   MarkDirty();
 }
 
+size_t Connection::UndeliveredBytes() const {
+  int in_socket = 0;
+  (void)::ioctl(fd_, SIOCOUTQ, &in_socket);
+  return output_.size() + static_cast<size_t>(in_socket);
+}
+
 void Connection::MarkDirty() {
   if (dirty_ || backlogged_) return;  // OnEvent flushes once the socket is writable.
   dirty_ = true;
@@ -353,7 +363,7 @@ bool Connection::Flush() {
     const int error = errno;
     output_.Clear();
     OnSocketError(error);
-    return false;
+    return state_ != State::kClosing;
   }
   if (!pinned_) {
     Count(loop_->counters.flushes);
@@ -434,8 +444,13 @@ void Connection::CloseIfLingering(int64_t now_ns) {
 
 void Connection::OnSocketError(int error) {
   const bool in_tls = tls_ != nullptr && !tls_->error().empty();
-  Close(Status(StatusCode::kNetwork,
-               "the connection broke: " + (in_tls ? tls_->error() : std::strerror(error))));
+  const Status reason(StatusCode::kNetwork,
+                      "the connection broke: " + (in_tls ? tls_->error() : std::strerror(error)));
+  if (in_tls || handler_ == nullptr) return Close(reason);
+  if (std::exchange(broken_, true)) return;
+  // Whatever the error was, the input must come to an end, and all further output must fail.
+  ::shutdown(fd_, SHUT_RDWR);
+  handler_->OnBroken(*this, reason);
 }
 
 void Connection::Close(Status reason) {

@@ -52,6 +52,11 @@ class Connection final : private LoopTask {
     virtual void OnEndOfInput(Connection& connection) {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
+    // The socket has failed, as after a reset by the peer. If the handler leaves the connection
+    // open, its output is discarded, and it gets the input that arrived before, and OnEndOfInput.
+    virtual void OnBroken(Connection& connection, const Status& reason) {
+      connection.Close(reason);
+    }
     // Called when the loop pool wants to move the connection to `target`, which is guaranteed to
     // exist during this call. If the handler has unfinished work on another thread, it may decline,
     // and either call LoopPool::MoveToOtherLoop later or wait to be asked again.
@@ -90,6 +95,8 @@ class Connection final : private LoopTask {
   // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
   size_t own_unsent_bytes() const { return output_.own_size(); }  // Without those of WriteShared.
+  // Adds the bytes that the socket still holds for the peer. Costs a system call.
+  size_t UndeliveredBytes() const;
   // Stops delivering input. This costs a system call only if input arrives before ResumeReading.
   void PauseReading() { paused_ = true; }
   void ResumeReading();
@@ -208,6 +215,7 @@ class Connection final : private LoopTask {
   bool awaits_turn_ = false;  // The connection is in Loop::Impl::turns.
   scheduler::Priority priority_ = scheduler::Priority::kNormal;
   bool input_ended_ = false;
+  bool broken_ = false;  // The socket has failed, and only its remaining input is of use.
   bool close_after_flush_ = false;
   bool dirty_ = false;               // The connection is in Loop::Impl::dirty.
   bool backlogged_ = false;          // The socket is full, and is polled for writability.

@@ -165,9 +165,11 @@ void ClientBatch::Failed(raft::ProposalError error) {
 void BatchRunner::RunPass(Batch& batch) {
   if (batch.pass.skipped) [[unlikely]]
     return ProposeAgain(batch);
-  // Drop the reads of a client that has left. A call that has begun ends by its own rule.
-  if (batch.session().abandoned() && !batch.detached && batch.requests.only_reads()) [[unlikely]] {
-    batch.session().CloseAfterReply();
+  // Skip the reads of a client that has left. A call that has begun ends by its own rule, and a
+  // faulty read must still abort its transaction.
+  if (batch.session().abandoned() && !batch.detached && !batch.next_has_blocked() &&
+      !batch.session().in_transaction() && batch.requests.only_reads()) [[unlikely]] {
+    batch.pass.next = batch.requests.size();
     return Complete(batch);
   }
   const uint64_t begin_ticks = batch.BeginPass(path_.admission.slots_version());

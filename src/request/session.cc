@@ -249,6 +249,8 @@ void Session::RunOnLoop() {
     DeleteIfDone();
     return;
   }
+  last_active_ms_ = now_ns / kNsPerMs;
+  undelivered_bytes_.reset();
   connection_->HoldInput(0);
   outcome.memory.reservation.Resize(0);
   if (state_.exceeded_limit() != ClientLimit::kNone) return CloseOver(state_.exceeded_limit());
@@ -516,6 +518,14 @@ void Session::CloseOver(ClientLimit exceeded) {
   connection_->Close({StatusCode::kBusy, std::string(limit) + " exceeded"});
 }
 
+// Returns true if output was on its way to the client since the last call, and has not stalled.
+bool Session::HasReceivedOutput() {
+  if (undelivered_bytes_ == size_t{0}) return false;
+  const size_t bytes = connection_->UndeliveredBytes();
+  const std::optional<size_t> before = std::exchange(undelivered_bytes_, bytes);
+  return before ? bytes < *before : bytes > 0;
+}
+
 void Session::Tick(int64_t now_ms) {
   if (connection_ == nullptr || OverOutputLimit(now_ms)) return;
   if (now_ms - reply_peak_since_ms_ >= kReplyPeakMs) {
@@ -552,7 +562,10 @@ void Session::Tick(int64_t now_ms) {
     return CloseSoon("the role of this node has changed");
   }
   const int64_t timeout_ms = services_.settings->timeout_ms();
-  if (timeout_ms > 0 && !in_flight_ && !state_.listens() && now_ms - last_active_ms_ > timeout_ms) {
+  if (timeout_ms == 0 || in_flight_ || state_.listens()) return;
+  if (HasReceivedOutput()) {
+    last_active_ms_ = now_ms;
+  } else if (now_ms - last_active_ms_ > timeout_ms) {
     connection_->Close({StatusCode::kAborted, "idle for longer than timeout"});
   }
 }

@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string_view>
 
 #include "clients/connection/client_registry.h"
@@ -45,6 +46,9 @@ class Session final : public net::Connection::Handler,
   // Requests that arrived before the end of input are still answered, unless they block. As in
   // Redis, this makes `printf ... | nc` work.
   void OnEndOfInput(net::Connection& connection) override;
+  // Requests that arrived before a reset still run, as in Redis. A client causes a reset whenever
+  // it closes its socket with an unread reply.
+  void OnBroken(net::Connection&, const Status&) override { state_.NoteAbandoned(); }
   void OnClosed(net::Connection& connection, const Status& reason) override;
   // Moves the session to `target`: immediately if no batch is running, and otherwise after the
   // current pass.
@@ -86,6 +90,7 @@ class Session final : public net::Connection::Handler,
   size_t UnsentBytes() const;
   bool OverOutputLimit(int64_t now_ms);
   void CloseOver(ClientLimit exceeded);
+  bool HasReceivedOutput();
 
   // --- CLIENT LIST and INFO ---
   void CountOutput(size_t bytes);
@@ -115,6 +120,8 @@ class Session final : public net::Connection::Handler,
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
+  // The output that had not reached the client at the last tick. Unset after a new reply.
+  std::optional<size_t> undelivered_bytes_;
   size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.
   int64_t reply_peak_since_ms_ = 0;
 };

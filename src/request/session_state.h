@@ -154,7 +154,7 @@ class SessionState final : public commands::SessionView {
   bool closing() const { return close_after_reply_ || closed(); }
   // Records that the client has disconnected or shut down its sending side.
   void NoteEndOfInput() { input_ended_ = true; }
-  // Records that nobody will read the replies to the batch in flight, and that no request follows.
+  // Records that nobody will read any further reply.
   void NoteAbandoned() { abandoned_ = true; }
   bool abandoned() const { return abandoned_.load(std::memory_order_relaxed); }
   bool input_ended() const { return input_ended_.load(); }
