@@ -101,18 +101,35 @@ struct Cgroup {
   uint64_t limit_bytes = 0;
 };
 
+std::map<std::string, uint64_t> ReadMemoryStat(const std::string& folder) {
+  std::map<std::string, uint64_t> stat;
+  std::ifstream file(folder + "/memory.stat");
+  for (std::string name; file >> name;) file >> stat[name];
+  return stat;
+}
+
 std::optional<Cgroup> FindTightestCgroup(const std::string& root) {
   std::optional<Cgroup> tightest;
+  const auto consider = [&tightest](const std::string& folder, uint64_t limit_bytes) {
+    if (!tightest || limit_bytes < tightest->limit_bytes) tightest = {folder, limit_bytes};
+  };
+  std::string outermost_v1;
   for (const std::string& folder : CgroupFolders("memory", root)) {
-    for (const char* const file : {"/memory.max", "/memory.limit_in_bytes"}) {
-      Cgroup found{.folder = folder};
-      // The value "max" means no limit.
-      if (std::ifstream(folder + file) >> found.limit_bytes &&
-          (!tightest || found.limit_bytes < tightest->limit_bytes)) {
-        tightest = std::move(found);
-      }
+    // Above memory.high, the kernel throttles a process that has nothing to reclaim until it
+    // stands still. The value "max" means no limit.
+    uint64_t bytes = 0;
+    if (std::ifstream(folder + "/memory.max") >> bytes) consider(folder, bytes);
+    if (std::ifstream(folder + "/memory.high") >> bytes) consider(folder, bytes);
+    if (std::ifstream(folder + "/memory.limit_in_bytes") >> bytes) {
+      consider(folder, bytes);
+      outermost_v1 = folder;
     }
   }
+  if (outermost_v1.empty()) return tightest;
+  // Version 1 also reports the limits of the ancestors that a container cannot see.
+  const std::map<std::string, uint64_t> stat = ReadMemoryStat(outermost_v1);
+  if (const auto inherited = stat.find("hierarchical_memory_limit"); inherited != stat.end())
+    consider(outermost_v1, inherited->second);
   return tightest;
 }
 
@@ -167,9 +184,7 @@ uint64_t LimitBytes() { return std::min(PhysicalBytes(), CgroupLimitBytes().valu
 std::optional<Usage> ReadCgroupUsage(const std::string& root) {
   const std::optional<Cgroup> group = FindTightestCgroup(root);
   if (!group) return std::nullopt;
-  std::map<std::string, uint64_t> stat;
-  std::ifstream file(group->folder + "/memory.stat");
-  for (std::string name; file >> name;) file >> stat[name];
+  std::map<std::string, uint64_t> stat = ReadMemoryStat(group->folder);
   const bool v1 = stat.contains("total_rss");
   return Usage{.limit_bytes = group->limit_bytes,
                .unreclaimable_bytes = v1 ? stat["total_rss"] + stat["total_shmem"]

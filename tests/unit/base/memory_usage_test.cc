@@ -43,6 +43,23 @@ TEST_F(CgroupLimitTest, AContainerOfVersionOneSeesItsGroupAtTheMountPoint) {
   EXPECT_EQ(Limit(), 1000);
 }
 
+TEST_F(CgroupLimitTest, TheThrottlingLimitCounts) {
+  Write("proc/self/cgroup", "0::/system.slice/kiwi.service\n");
+  Write("sys/fs/cgroup/system.slice/kiwi.service/memory.max", "3000\n");
+  Write("sys/fs/cgroup/system.slice/kiwi.service/memory.high", "max\n");
+  EXPECT_EQ(Limit(), 3000);
+  Write("sys/fs/cgroup/system.slice/memory.high", "2000\n");
+  EXPECT_EQ(Limit(), 2000);
+}
+
+TEST_F(CgroupLimitTest, VersionOneReportsTheLimitOfAHiddenAncestor) {
+  Write("proc/self/cgroup", "4:memory:/task/container\n");
+  Write("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
+  Write("sys/fs/cgroup/memory/memory.stat", "hierarchical_memory_limit 1000\ntotal_rss 40\n");
+  EXPECT_EQ(Limit(), 1000);
+  EXPECT_EQ(Used(), 40);
+}
+
 TEST_F(CgroupLimitTest, UsageIsThatOfTheLimitingGroupWithoutItsPageCache) {
   Write("proc/self/cgroup", "0::/pod/kiwi\n");
   Write("sys/fs/cgroup/pod/kiwi/memory.stat", "anon 1\n");
