@@ -23,24 +23,6 @@ namespace kiwi::monitoring {
 
 namespace {
 
-// Decodes Base64. Trailing padding is optional. Returns nullopt if the rest of `text` contains a
-// character outside the Base64 alphabet.
-std::optional<std::string> DecodeBase64(std::string_view text) {
-  while (text.ends_with('=')) text.remove_suffix(1);
-  // OpenSSL would decode an '=' at any position as a zero digit.
-  if (text.find('=') != std::string_view::npos) return std::nullopt;
-  std::string padded(text);
-  padded.resize((text.size() + 3) / 4 * 4, 'A');  // OpenSSL decodes only groups of four digits.
-  std::string out(padded.size() / 4 * 3, '\0');
-  const int size = EVP_DecodeBlock(reinterpret_cast<unsigned char*>(out.data()),
-                                   reinterpret_cast<const unsigned char*>(padded.data()),
-                                   static_cast<int>(padded.size()));
-  // A shorter result means that OpenSSL has skipped characters, such as blanks, at either end.
-  if (std::cmp_not_equal(size, out.size())) return std::nullopt;
-  out.resize(text.size() * 3 / 4);  // Drops the bytes decoded from the padding.
-  return out;
-}
-
 // Returns the text that follows the authentication scheme in `header`, or nullopt if the scheme is
 // not `scheme`. The comparison ignores case.
 std::optional<std::string_view> AfterScheme(std::string_view header, std::string_view scheme) {
@@ -51,26 +33,40 @@ std::optional<std::string_view> AfterScheme(std::string_view header, std::string
   return header;
 }
 
-// Decodes the user and the password of Basic credentials.
-std::optional<std::pair<std::string, std::string>> DecodeLogin(std::string_view encoded) {
-  const std::string pair = DecodeBase64(encoded).value_or("");
+std::optional<HttpLogin> BasicLoginOf(MHD_Connection* connection) {
+  char* password = nullptr;
+  char* const user = MHD_basic_auth_get_username_password(connection, &password);
+  std::optional<HttpLogin> login;
+  if (user != nullptr && password != nullptr) login.emplace(user, password);
+  MHD_free(user);
+  MHD_free(password);
+  return login;
+}
+
+// Decodes the value of Kiwi-Login. libmicrohttpd decodes only the header Authorization.
+std::optional<HttpLogin> DecodeLogin(std::string_view base64) {
+  std::string pair(base64.size(), '\0');
+  const int size = EVP_DecodeBlock(reinterpret_cast<unsigned char*>(pair.data()),
+                                   reinterpret_cast<const unsigned char*>(base64.data()),
+                                   static_cast<int>(base64.size()));
+  // OpenSSL returns a zero byte for each '='.
+  pair.resize(static_cast<size_t>(std::max<int64_t>(0, size - std::ranges::count(base64, '='))));
   const size_t colon = pair.find(':');
   if (colon == std::string::npos) return std::nullopt;
-  return std::pair(pair.substr(0, colon), pair.substr(colon + 1));
+  return HttpLogin(pair.substr(0, colon), pair.substr(colon + 1));
 }
 
 }  // namespace
 
-bool Authorized(const Credentials& credentials, std::string_view header) {
+bool Authorized(const Credentials& credentials, std::string_view header,
+                const std::optional<HttpLogin>& basic) {
   if (credentials.empty()) return true;
   bool right = false;
   if (const auto token = AfterScheme(header, "bearer")) {
     for (const std::string& secret : credentials.tokens) right |= SameSecret(*token, secret);
   }
-  if (const auto basic = AfterScheme(header, "basic")) {
-    const auto login = DecodeLogin(*basic);
-    if (!login) return false;
-    const auto& [user, secret] = *login;
+  if (basic) {
+    const auto& [user, secret] = *basic;
     for (const std::string& password : credentials.passwords)
       right |= SameSecret(user + ":" + secret, credentials.user + ":" + password);
     for (const std::string& token : credentials.tokens) right |= SameSecret(secret, token);
@@ -103,7 +99,9 @@ bool RateLimit::Take(int64_t now_ns) {
 
 namespace {
 
-constexpr size_t kRequestBytesMax = 8192;
+// A browser sends the cookies of all other applications on the same host or domain, and
+// libmicrohttpd stores them twice. This size admits about 30 KB of them.
+constexpr size_t kConnectionBytesMax = 128 << 10;
 // A browser may load only this endpoint's own files, and scripts may not turn strings into markup.
 constexpr const char* kContentSecurityPolicy =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -304,7 +302,8 @@ std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audienc
   MutexLock lock(mu);
   Client& client = *std::ranges::find(clients, connection, &Client::connection);
   if (!client.authorized) {
-    client.authorized = Authorized(credentials, header != nullptr ? header : "");
+    client.authorized =
+        Authorized(credentials, header != nullptr ? header : "", BasicLoginOf(connection));
     // Do not delay a request that has no credentials: it is not a password guess, and a browser's
     // first request never has any.
     const int64_t now_ms = NowMs();
@@ -394,7 +393,7 @@ Status HttpEndpoint::Start() {
       MHD_OPTION_NOTIFY_CONNECTION, &Impl::OnConnection, impl_.get(), MHD_OPTION_CONNECTION_LIMIT,
       static_cast<unsigned>(2 * options.connections_max), MHD_OPTION_CONNECTION_TIMEOUT,
       static_cast<unsigned>(options.timeout_s), MHD_OPTION_CONNECTION_MEMORY_LIMIT,
-      kRequestBytesMax, options.behind_gateway ? MHD_OPTION_END : MHD_OPTION_LISTEN_SOCKET, fd,
+      kConnectionBytesMax, options.behind_gateway ? MHD_OPTION_END : MHD_OPTION_LISTEN_SOCKET, fd,
       MHD_OPTION_END);
   if (impl_->daemon == nullptr) return CannotServe(options, "the HTTP server did not start");
   return {};

@@ -38,9 +38,13 @@ struct Credentials {
   bool empty() const { return passwords.empty() && tokens.empty(); }
 };
 
-// Returns true if `header` satisfies the credentials. `header` is the value of the Authorization
-// header, or empty if there is none. Secrets are compared in constant time.
-bool Authorized(const Credentials& credentials, std::string_view header);
+using HttpLogin = std::pair<std::string, std::string>;  // The user and the password.
+
+// Returns true if a request satisfies the credentials. `header` is the value of its Authorization
+// header, or empty if there is none. `basic` is set if that header has Basic credentials. Secrets
+// are compared in constant time.
+bool Authorized(const Credentials& credentials, std::string_view header,
+                const std::optional<HttpLogin>& basic = std::nullopt);
 
 // Returns false only for addresses that no other machine can reach: 127.0.0.0/8 and ::1.
 bool ReachableFromOutside(std::string_view numeric_address);
@@ -86,7 +90,7 @@ struct HttpAnswer {
 struct HttpRequest {
   PeerSource source = 0;
   // The user and the password in the header Kiwi-Login, which has the form of Basic credentials.
-  std::optional<std::pair<std::string, std::string>> login = {};
+  std::optional<HttpLogin> login = {};
 };
 using HttpHandler = std::function<HttpAnswer(const HttpRequest&)>;
 

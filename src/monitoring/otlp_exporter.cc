@@ -30,7 +30,8 @@ namespace kiwi::monitoring {
 // --- OtlpClient ---
 
 struct OtlpAnswer {
-  long status = 0;  // 0 if the collector has not answered.
+  long status = 0;               // 0 if the collector has not answered.
+  curl_off_t retry_after_s = 0;  // The pause that the collector asks for.
   std::string body;
   // Empty if a complete response arrived. Never includes text sent by the collector.
   std::string error;
@@ -198,6 +199,7 @@ OtlpAnswer OtlpClient::Post(std::string_view json, FunctionRef<bool()> cancelled
   const CURLcode result = done != nullptr ? done->data.result : CURLE_OPERATION_TIMEDOUT;
   if (result != CURLE_OK) answer.error = curl_easy_strerror(result);
   curl_easy_getinfo(curl_->easy, CURLINFO_RESPONSE_CODE, &answer.status);
+  curl_easy_getinfo(curl_->easy, CURLINFO_RETRY_AFTER, &answer.retry_after_s);
   curl_multi_remove_handle(curl_->multi, curl_->easy);
   return answer;
 }
@@ -276,6 +278,7 @@ constexpr size_t kSpansPerExport = 512;
 constexpr int64_t kExportIntervalMs = 200;
 constexpr int64_t kLastExportMs = 200;
 constexpr std::array<int64_t, 2> kRetryPausesMs = {500, 2000};
+constexpr int64_t kRetryAfterSMax = 300;
 
 // Returns true if the collector did not answer (status 0), or if the OTLP specification lists the
 // HTTP status as retryable.
@@ -334,9 +337,13 @@ void OtlpExporter::Run() {
 void OtlpExporter::Export(std::span<const Span> spans) {
   const std::string request = EncodeOtlpSpans(resource_, spans);
   const auto post = [&] { return client_->Post(request, [this] { return overdue(); }); };
+  const auto pause = [this](const OtlpAnswer& refusal, int64_t ms_min) {
+    const int64_t asked_s = std::clamp<int64_t>(refusal.retry_after_s, 0, kRetryAfterSMax);
+    return thread_.Sleep(std::chrono::milliseconds(std::max(ms_min, asked_s * 1000)));
+  };
   OtlpAnswer answer = post();
   for (const int64_t pause_ms : kRetryPausesMs) {
-    if (!IsRetryable(answer.status) || !thread_.Sleep(std::chrono::milliseconds(pause_ms))) break;
+    if (!IsRetryable(answer.status) || !pause(answer, pause_ms)) break;
     answer = post();
   }
   const bool accepted = answer.status / 100 == 2 && answer.error.empty();
@@ -349,6 +356,7 @@ void OtlpExporter::Export(std::span<const Span> spans) {
              failed, answer.status,
              answer.error.empty() ? "the collector refused them" : answer.error);
   }
+  if (IsRetryable(answer.status)) pause(answer, 0);  // Retry-After also holds for the next spans.
 }
 
 bool OtlpExporter::overdue() const { return SystemClock().MonotonicNs() >= deadline_ns_; }

@@ -250,6 +250,12 @@ def test_counters_stay_exact_while_pools_resize():
         families, "kiwi_runtime_threads_alive", runtime="storage") >= 1
 
 
+def test_the_cookies_of_other_applications_are_ignored():
+    _, port = metered_node({})
+    cookies = "; ".join(f"name{i}={'x' * 1000}" for i in range(30))
+    assert get(port, "/", {"Cookie": cookies})[0] == 200
+
+
 def test_credentials_are_required_and_never_shown():
     """The token and the password appear in no output, and both can be changed."""
     secret, other = "s3cret-token", "an-other-one"
@@ -257,7 +263,8 @@ def test_credentials_are_required_and_never_shown():
                                  "slowlog-log-slower-than": 0, "loglevel": "debug"})
     basic = base64.b64encode(b"prom:pa55-word").decode()
     for path in PATHS + ["/metrics", "/health", "/"]:
-        for header in (None, {"Authorization": "Bearer wrong"}, {"Authorization": "Basic " + secret}):
+        for header in (None, {"Authorization": "Bearer wrong"}, {"Authorization": "Basic " + secret},
+                       {"Authorization": "Basic ===="}, {"Authorization": "Basic YT\xffi"}):
             assert get(port, path, header)[0] == 401, (path, header)
     for header in ({"Authorization": f"Bearer {secret}"}, {"Authorization": f"Basic {basic}"}):
         parse(get(port, headers=header)[1])

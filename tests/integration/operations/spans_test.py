@@ -128,6 +128,18 @@ def test_https_needs_a_trusted_certificate_and_sends_the_headers(start_node):
         assert isinstance(node.command("CONFIG", "SET", "tracing.endpoint", "http://127.0.0.1:1"), RespError)
 
 
+def test_the_exporter_waits_as_long_as_the_collector_asks(collector, start_node):
+    arrivals = []
+
+    def throttle(request):
+        arrivals.append(time.monotonic())
+        return collector.accept(request) if arrivals[1:] else request.reply(429, headers={"Retry-After": 2})
+    collector.answer = throttle
+    traced(start_node(exporting(collector.url)), ("PING",))
+    collector.wait_for(kind=SERVER)
+    assert arrivals[1] - arrivals[0] >= 2
+
+
 def test_a_hanging_collector_delays_neither_requests_nor_the_stop(collector, start_node):
     collector.answer = lambda request: collector.closing.wait()
     node = start_node(exporting(collector.url, 1))

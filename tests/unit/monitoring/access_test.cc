@@ -25,33 +25,20 @@ TEST(Authorized, AcceptsBearerToken) {
 
 TEST(Authorized, AcceptsTokenAsBasicPassword) {
   const Credentials credentials{.user = "kiwi", .tokens = {"s3cret"}};
-  EXPECT_TRUE(Authorized(credentials, "Basic YW5uYTpzM2NyZXQ="));   // anna:s3cret
-  EXPECT_TRUE(Authorized(credentials, "Basic OnMzY3JldA=="));       // :s3cret
-  EXPECT_FALSE(Authorized(credentials, "Basic czNjcmV0"));          // s3cret
-  EXPECT_FALSE(Authorized(credentials, "Basic YW5uYTpzM2NyZQ=="));  // anna:s3cre
+  EXPECT_TRUE(Authorized(credentials, "", HttpLogin("anna", "s3cret")));
+  EXPECT_TRUE(Authorized(credentials, "", HttpLogin("", "s3cret")));
+  EXPECT_FALSE(Authorized(credentials, "", HttpLogin("s3cret", "")));
+  EXPECT_FALSE(Authorized(credentials, "", HttpLogin("anna", "s3cre")));
 }
 
 TEST(Authorized, AcceptsBasicUserAndPassword) {
   const Credentials credentials{.user = "prometheus", .passwords = {"pass:word"}};
-  EXPECT_TRUE(Authorized(credentials, "Basic cHJvbWV0aGV1czpwYXNzOndvcmQ="));
-  EXPECT_TRUE(Authorized(credentials, "BASIC cHJvbWV0aGV1czpwYXNzOndvcmQ"));
-  for (const char* wrong : {"Basic ", "Basic !!!!", "Basic cHJvbWV0aGV1czpwYXNzOndvcm0=",
-                            "Basic cHJvbWV0aGV1cw==", "Bearer pass:word"}) {
-    EXPECT_FALSE(Authorized(credentials, wrong)) << wrong;
-  }
-  EXPECT_FALSE(Authorized({.user = "prometheus", .tokens = {"t"}}, "Basic cHJvbWV0aGV1czo="))
+  EXPECT_TRUE(Authorized(credentials, "", HttpLogin("prometheus", "pass:word")));
+  EXPECT_FALSE(Authorized(credentials, "", HttpLogin("prometheus", "pass:worm")));
+  EXPECT_FALSE(Authorized(credentials, "", HttpLogin("anna", "pass:word")));
+  EXPECT_FALSE(Authorized(credentials, "Bearer pass:word"));
+  EXPECT_FALSE(Authorized({.user = "prometheus", .tokens = {"t"}}, "", HttpLogin("prometheus", "")))
       << "an empty password is none";
-}
-
-TEST(Authorized, RejectsMalformedBase64) {
-  const Credentials credentials{.user = "a", .passwords = {"b", "b@", "b@@"}};
-  for (const char* right : {"Basic YTpi", "Basic YTpiQA==", "Basic YTpiQA", "Basic YTpiQEA="}) {
-    EXPECT_TRUE(Authorized(credentials, right)) << right;
-  }
-  for (const char* wrong : {"Basic YTpiQ=A", "Basic YTpi----", "Basic YTpi    ", "Basic YT pi",
-                            "Basic \t\t\t\tYTpi", "Basic YTpi\xff", "Basic ===="}) {
-    EXPECT_FALSE(Authorized(credentials, wrong)) << wrong;
-  }
 }
 
 TEST(Addresses, OnlyLoopbackIsUnreachableFromOutside) {
