@@ -14,6 +14,7 @@ from testing.replication import differences
 from testing.resp import error_of, info, ok
 from testing.server import Server
 from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.upgrades import HOLD, RELEASED_LEVEL
 from testing.wait import wait_until
 
 LIBRARY = "#!lua name=saved\nredis.register_function('saved', function() return 42 end)"
@@ -191,3 +192,18 @@ def test_an_aof_is_not_promised(start_node):
 def test_options_that_ask_for_missing_behaviour_are_refused(client):
     for setting in (("import-mode", "yes"), ("locale-collate", "de_DE"), ("shutdown-on-sigterm", "safe")):
         assert error_of(client.command("CONFIG", "SET", *setting)), setting
+
+
+def test_a_stream_is_exported_as_valkey_exports_it(node, start_reference, start_node):
+    old, reference = start_node({HOLD: RELEASED_LEVEL}), start_reference({"rdbcompression": "no"})
+    for server in (node, old, reference):
+        for command in ("XADD s 1-1 a 1", "XADD s 2-1 a 2", "XADD s 3-1 b 3 c 4", "XDEL s 2-1"):
+            ok(server.command(*command.split()))
+    # Only the type and the footer differ.
+    expected = reference.command("DUMP", "s")[1:-10]
+    script = ("EVAL", "redis.call('SET', 'written', 1) return redis.call('DUMP', 's')", 0)
+    assert node.command("DUMP", "s")[1:-10] == node.command(*script)[1:-10] == expected
+    assert b"\xff\xff" in old.command(*script)[:30], "below its level, a logged DUMP states no number of elements"
+    for server in (node, old):
+        ok(server.command("SAVE"))
+        assert expected in (server.folder / "dump.rdb").read_bytes()

@@ -154,8 +154,11 @@ bool FileReader::SkipSlotImport() {
 }
 
 bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
-  // Check the code first: if it is a newer opcode, no key follows.
-  if (FindLayout(code) == nullptr) {
+  // Check the code first: if it is a newer opcode, no key follows. After kStream3, Redis and Valkey
+  // have each numbered their own types, and Kiwi knows only the first one of Valkey.
+  const bool of_the_other = header_.starts_with(kValkeyMagic) ? code > TypeCode::kHashValkeyExpiry
+                                                              : code == TypeCode::kHashValkeyExpiry;
+  if (of_the_other || FindLayout(code) == nullptr) {
     return in_.Fail("unknown type or opcode " + std::to_string(static_cast<int>(code)) +
                     " in a file of format " + header_);
   }

@@ -41,7 +41,15 @@ void PutId(std::string* out, StreamId id) {
   PutLength(out, id.seq);
 }
 
-void PutLeaf(std::string* out, const StreamLeaf& leaf) {
+size_t CountPackedElements(std::string_view packed) {
+  size_t count = 0;
+  for (std::string_view element; keyspace::TakeElement(&packed, &element);) ++count;
+  return count;
+}
+
+// Without `counted`, the listpack does not state its number of elements. That is legal, but some
+// parsers, such as that of RedisShake, fail on it.
+void PutLeaf(std::string* out, const StreamLeaf& leaf, bool counted) {
   PutLength(out, kRawIdBytes);
   PutRawId(out, leaf.first());
   std::string elements;
@@ -49,7 +57,7 @@ void PutLeaf(std::string* out, const StreamLeaf& leaf) {
   keyspace::AppendListpackNumber(leaf.live(), &elements);
   keyspace::AppendListpackNumber(leaf.deleted(), &elements);
   keyspace::AppendToListpack(leaf.block(), &elements);
-  PutListpack(out, elements, kCountUnknown);
+  PutListpack(out, elements, counted ? 2 + CountPackedElements(leaf.block()) : kCountUnknown);
 }
 
 // Returns the oldest RDB type that can hold the stream's state. Replicas always get kStream2.
@@ -194,7 +202,10 @@ std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& ac
   std::string out;
   PutFixed(&out, code);
   PutLength(&out, stream.leaf_count());
-  stream.ForEachLeaf([&](const StreamLeaf& leaf) { PutLeaf(&out, leaf); });
+  // A script can store the result of DUMP, so entries of lower levels keep theirs.
+  const bool counted =
+      audience == Audience::kReplica || access.feature_level >= keyspace::kLevelOfVersion14;
+  stream.ForEachLeaf([&](const StreamLeaf& leaf) { PutLeaf(&out, leaf, counted); });
   PutLength(&out, stream.size());
   PutId(&out, stream.last_id);
   PutId(&out, stream.first_entry());

@@ -57,6 +57,16 @@ const std::string kStreamWithGroup =
 const std::string kModule = "\x07\x01m\x81\x80\0\0\0\0\0\0\x01\x05\x03"s + "abc" + "\x02\x07\x04" +
                             "12345678" + "\x03" + "1234" + "\0"s;
 
+TEST(FileReader, TheHeaderDecidesWhatATypeMeans) {
+  const std::string end = "\xff" + std::string(8, '\0');
+  const std::string of_redis = "\x18\x01k"s + std::string(8, '\0') + "\x01\0\x01k\x01v"s + end;
+  const std::string of_valkey = "\x16\x01k\x01\x01k\x01v"s + std::string(8, '\xff') + end;
+  EXPECT_EQ(ReadAll("REDIS0012" + of_redis).entries.size(), 1u);
+  EXPECT_EQ(ReadAll("VALKEY080" + of_valkey).entries.size(), 1u);
+  EXPECT_TRUE(ReadAll("VALKEY082" + of_redis).error.ends_with("24 in a file of format VALKEY082"));
+  EXPECT_TRUE(ReadAll("REDIS0012" + of_valkey).error.ends_with("22 in a file of format REDIS0012"));
+}
+
 TEST(FileReader, ReturnsKeysWithMetadata) {
   const Outcome outcome = ReadAll(FileOf("\xfa\x03ver\x01x"s + "\xfe\x02" + "\xfb\x01\x01" +
                                          "\xfc\x10\x27\0\0\0\0\0\0"s + "\xf9\x07" + kString +
