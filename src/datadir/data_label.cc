@@ -40,10 +40,12 @@ Status RefuseUnlabelled(const DataPlace& place, bool has_states) {
         "copied incompletely. Copy the whole folder, or restore a backup into an empty one",
         place.dir, kDataLabelFileName));
   }
-  return Refuse(
-      fmt::format("{} is empty, but {} holds a log, which belongs to another data directory. If {} "
-                  "is a mount point, mount it; to start without data, empty the log's folder",
-                  place.dir, place.log_path, place.dir));
+  const std::vector<std::string> files = ListLogFiles(place);
+  return Refuse(fmt::format(
+      "{} is empty, but {} holds a log{}, which belongs to another data directory. If {} is a "
+      "mount point, mount it; to start without data, empty the log's folder or set raft.log-dir",
+      place.dir, place.log_path, files.empty() ? "" : " with the file " + files.front(),
+      place.dir));
 }
 
 Status CheckLabel(const DataPlace& place, const DataLabel& label) {
@@ -78,18 +80,18 @@ bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string&
   return std::ranges::any_of(*names, matches);
 }
 
-// Returns true for the file names that the built-in log engines use: CURRENT, and the numbered
-// files that hold entries.
-bool IsLogFile(const std::string& name) {
-  return name == "CURRENT" || (name.front() >= '0' && name.front() <= '9');
+bool IsBuiltInEngine(std::string_view engine) {
+  return engine == "segments" || engine == "memory" || engine == "rocksdb" || engine == "leveldb";
 }
 
-// Returns true if the log folder holds a log. A mount point may hold unrelated files, so only the
-// engine's own file names count. For a third-party engine, any file counts.
-bool HoldsLog(const DataPlace& place) {
-  const std::string& engine = place.log_engine;
-  const bool built_in = engine == "segments" || engine == "rocksdb" || engine == "leveldb";
-  return built_in ? HoldsFileNamed(place.log_path, &IsLogFile) : HoldsFiles(place.log_path);
+// Returns true for the files in which any built-in engine keeps entries, and for CURRENT.
+bool IsLogFile(std::string_view name, std::string_view engine) {
+  const size_t dot = name.find_first_not_of("0123456789");
+  if (dot == 0 || dot == std::string_view::npos) return name == "CURRENT";
+  const std::string_view suffix = name.substr(dot);
+  // A text log may be named after a port or a date. These two engines would take it for their own.
+  if (suffix == ".log") return name.front() == '0' || engine == "rocksdb" || engine == "leveldb";
+  return suffix == ".segment" || suffix == ".sst" || suffix == ".ldb" || suffix == ".blob";
 }
 
 // Returns true if `log_path` looks like an unmounted volume: a folder without the log's lock file,
@@ -151,7 +153,7 @@ Result<DataLabel> ClaimData(const DataPlace& place) {
     return *std::move(label);
   }
   const bool has_states = !ListStateDirs(place.dir).empty();
-  if (has_states || HoldsFiles(place.log_path)) return RefuseUnlabelled(place, has_states);
+  if (has_states || HoldsLog(place)) return RefuseUnlabelled(place, has_states);
   label = NewDataLabel(place);
   if (place.log_engine != "memory") KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label));
   return *std::move(label);
@@ -206,14 +208,29 @@ bool HoldsFiles(const std::string& path) {
   });
 }
 
-Status RemoveData(const std::string& dir, const std::string& log_path) {
+bool HoldsLog(const DataPlace& place) {
+  if (!IsBuiltInEngine(place.log_engine)) return HoldsFiles(place.log_path);
+  return HoldsFileNamed(place.log_path,
+                        [&](const std::string& name) { return IsLogFile(name, place.log_engine); });
+}
+
+std::vector<std::string> ListLogFiles(const DataPlace& place) {
+  std::vector<std::string> names = storage::NamesIn(place.log_path);
+  std::erase_if(names, [&place](const std::string& name) {
+    if (!IsBuiltInEngine(place.log_engine)) return !IsDataFile(name);
+    return !(IsLogFile(name, place.log_engine) || name == "IDENTITY" ||
+             name.starts_with("MANIFEST-") || name.starts_with("OPTIONS-"));
+  });
+  return names;
+}
+
+Status RemoveData(const DataPlace& place) {
+  const std::string& dir = place.dir;
   for (const std::string& name : ListStateDirs(dir)) {
     KIWI_RETURN_IF_ERROR(RemoveStateDir(dir, name));
   }
-  // Empty the log folder but keep it, because it may be a mount point. Only root can remove its
-  // lost+found.
-  for (const std::string& name : storage::NamesIn(log_path)) {
-    if (name != "lost+found") KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
+  for (const std::string& name : ListLogFiles(place)) {
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(place.log_path + "/" + name));
   }
   for (const char* name : {kPoisonRecordFileName, kLogSummaryFileName, kShutdownMarkerFileName}) {
     KIWI_RETURN_IF_ERROR(storage::RemoveAll(dir + "/" + name));

@@ -112,8 +112,12 @@ Status CompleteDataLabel(const DataPlace& place, DataLabel* label);
 bool IsDataFile(const std::string& name);
 // Returns true if the folder contains a data file at any depth, or cannot be read.
 bool HoldsFiles(const std::string& path);
-// Removes the label, all state directories in `dir`, and everything in `log_path`. Safe to repeat
-// after an interruption.
-Status RemoveData(const std::string& dir, const std::string& log_path);
+// The log's folder may also hold unrelated files, such as a text log, which Kiwi must leave alone.
+// Only with a third-party engine does every data file there count as a part of the log.
+// HoldsLog also returns true if the folder cannot be read.
+bool HoldsLog(const DataPlace& place);
+std::vector<std::string> ListLogFiles(const DataPlace& place);
+// Removes the label, all state directories and the log. Safe to repeat after an interruption.
+Status RemoveData(const DataPlace& place);
 
 }  // namespace kiwi::datadir

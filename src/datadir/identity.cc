@@ -96,7 +96,7 @@ Status WriteProcessIdentity(const std::string& dir, Identity identity,
 bool IsUninitialized(const DataPlace& place) {
   const std::string label = place.dir + "/" + kDataLabelFileName;
   return !storage::Exists(label) && !storage::Exists(label + kMirrorSuffix) &&
-         ListStateDirs(place.dir).empty() && !HoldsFiles(place.log_path);
+         ListStateDirs(place.dir).empty() && !HoldsLog(place);
 }
 
 Status ClearForToken(const DataPlace& place, const Identity& identity) {
@@ -118,7 +118,7 @@ Status ClearForToken(const DataPlace& place, const Identity& identity) {
       KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new join token", &label));
     KIWI_RETURN_IF_ERROR(MoveToQuarantine(place));
   }
-  return RemoveData(place.dir, place.log_path);
+  return RemoveData(place);
 }
 
 // --- The staged file ---

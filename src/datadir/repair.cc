@@ -134,7 +134,7 @@ Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabe
 
 Status MoveToQuarantine(const DataPlace& place) {
   const std::string to = NewestQuarantine(place.dir);
-  KIWI_RETURN_IF_ERROR(MoveAside(place.log_path, DataFilesIn(place.log_path), to + "/log"));
+  KIWI_RETURN_IF_ERROR(MoveAside(place.log_path, ListLogFiles(place), to + "/log"));
   return MoveAside(place.dir, ListStateDirs(place.dir), to);
 }
 

@@ -182,7 +182,7 @@ Status StoppedNode::CheckTrusted() const {
 }
 
 Status StoppedNode::CopyLog() {
-  if (!datadir::HoldsFiles(place_.log_path)) {
+  if (!datadir::HoldsLog(place_)) {
     return {StatusCode::kNotFound, "the log is missing: " + place_.log_path +
                                        " is empty (use --log-dir if the log was moved)"};
   }

@@ -327,3 +327,15 @@ def test_declined_persistence_needs_no_disk_unless_the_node_has_data(start_node,
         assert reports(node) == {IGNORED}
     start_node(folder=tmp_path).stop()
     assert start_node(declined, folder=tmp_path).command("GET", "order") == b"old"
+
+
+def test_text_logs_in_the_folder_of_the_raft_log_are_left_alone(start_node, tmp_path):
+    logs = tmp_path / "data" / "log"
+    (logs / "old").mkdir(parents=True)
+    for name in ("6379.log", "redis.log.1.gz", "old/redis.log"):
+        (logs / name).write_text("text")
+    (logs.parent / "dump.rdb").write_bytes(RDB)
+    node = start_node({"dir": logs.parent, "logfile": logs / "redis.log"})
+    node.stop()
+    assert node.start().command("GET", "order") == b"old"
+    assert (logs / "6379.log").read_text() == "text"

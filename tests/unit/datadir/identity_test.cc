@@ -32,18 +32,20 @@ class IdentityTest : public ::testing::Test {
     place_.disk_id = disk;
     DataLabel label = *ClaimData(place_);
     testing::Touch(place_.log_path + "/" + segment);
+    testing::Touch(place_.log_path + "/kiwi.log");
     testing::Touch(dir_.Child("state/checkpoint"));
     return label;
   }
   void FillOldDisk() {
-    DataLabel label = Begin(kOldDisk, "1.old");
+    DataLabel label = Begin(kOldDisk, "1.segment");
     ASSERT_TRUE(CompleteDataLabel(place_, &label).ok());
   }
   void ExpectCleared(uint64_t disk = kNewDisk) {
     const Status cleared = ClearForToken(place_, Pending(disk));
     ASSERT_TRUE(cleared.ok()) << cleared.ToString();
     EXPECT_TRUE(IsUninitialized(place_));
-    EXPECT_TRUE(Has("quarantine/1/log/1.old") && Has("quarantine/1/state/checkpoint"));
+    EXPECT_TRUE(Has("quarantine/1/log/1.segment") && Has("quarantine/1/state/checkpoint"));
+    EXPECT_TRUE(Has("fast/kiwi.log")) << "a text log stays";
   }
   bool Has(const std::string& name) const { return std::filesystem::exists(dir_.Child(name)); }
 
@@ -78,7 +80,7 @@ TEST_F(IdentityTest, TokenMovesOldDataAsideOnce) {
   testing::Touch(dir_.Child("fast/lost+found/x"));
   ExpectCleared();
   ExpectCleared();
-  Begin(kNewDisk, "1.new");
+  Begin(kNewDisk, "2.segment");
   ExpectCleared();
   EXPECT_FALSE(Has("quarantine/2"));
   EXPECT_TRUE(Has("mine") && Has("fast/lost+found/x"));
@@ -102,7 +104,7 @@ TEST_F(IdentityTest, DataWithDamagedLabelAreKept) {
 TEST_F(IdentityTest, FailedTokenDoesNotDisplaceTheQuarantine) {
   FillOldDisk();
   ExpectCleared();
-  Begin(kNewDisk, "1.new");
+  Begin(kNewDisk, "2.segment");
   ExpectCleared(kNewDisk + 2);
 }
 

@@ -24,6 +24,7 @@ class RepairTest : public ::testing::Test {
   }
   void Fill() {
     testing::Touch(dir_.Child("log/000001.segment"));
+    testing::Touch(dir_.Child("log/6379.log"));
     testing::Touch(dir_.Child("state/checkpoint"));
   }
   bool Has(const std::string& name) const { return std::filesystem::exists(dir_.Child(name)); }
@@ -33,7 +34,8 @@ class RepairTest : public ::testing::Test {
     ASSERT_TRUE(*BeginRepair(place_, damage_));
     DataLabel label = *ClaimData(place_);
     ASSERT_TRUE(FinishQuarantine(place_, &label).ok());
-    EXPECT_FALSE(Has("state") || HoldsFiles(place_.log_path));
+    EXPECT_FALSE(Has("state") || HoldsLog(place_));
+    EXPECT_TRUE(Has("log/6379.log")) << "a text log stays";
     Fill();
     ASSERT_TRUE(CompleteDataLabel(place_, &label).ok());
   }
