@@ -52,6 +52,11 @@ Status WithOutcome(const Status& error, std::string_view consequence) {
   return {error.code(), fmt::format("{}, so {}", error.message(), consequence)};
 }
 
+Status NoSuchFaultTarget(raft::NodeId id) {
+  return {StatusCode::kNotFound,
+          fmt::format("there is no node {}; RAFT.STATUS lists the members", id)};
+}
+
 }  // namespace
 
 FaultCalls::FaultCalls(Faults* faults, peers::PeerCalls* peers, raft::Node* node,
@@ -95,10 +100,7 @@ template <typename Request, typename Reply>
 Result<Reply> FaultCalls::Ask(raft::NodeId target, const rpc::Method<Request, Reply>& method,
                               const std::type_identity_t<Request>& request) {
   const raft::Membership membership = node_.membership();
-  if (membership.Find(target) == nullptr) {
-    return Status(StatusCode::kNotFound,
-                  fmt::format("there is no node {}; RAFT.STATUS lists the members", target));
-  }
+  if (membership.Find(target) == nullptr) return NoSuchFaultTarget(target);
   runtime::Runtime& runtime = node_.runtime();
   Result<Reply> reply =
       peers_.Call(target, method, request).Wait(runtime.Never(runtime.stopping()));
@@ -121,6 +123,15 @@ peers::Outcome<Reply> FaultCalls::AskOthers(const rpc::Method<Request, Reply>& m
   // Every call ends within the method's timeout.
   (void)round.ended.Wait(node_.runtime().Never());
   return *round.outcome;
+}
+
+Status FaultCalls::CheckEnds(const FaultOrder& order) const {
+  const raft::Membership membership = node_.membership();
+  if (membership.Find(node_.id()) == nullptr) return {};
+  for (const raft::NodeId end : {order.from, order.to}) {
+    if (end != 0 && membership.Find(end) == nullptr) return NoSuchFaultTarget(end);
+  }
+  return {};
 }
 
 Result<uint64_t> FaultCalls::Inject(raft::NodeId target, std::span<const std::string_view> words,

@@ -36,6 +36,9 @@ class FaultCalls {
   // must outlive the object.
   FaultCalls(Faults* faults, peers::PeerCalls* peers, raft::Node* node, const acl::AclUsers* users);
 
+  // Returns kNotFound if an end of the fault's link is no member. A node that is no member itself
+  // cannot tell, and accepts all ids.
+  Status CheckEnds(const FaultOrder& order) const;
   // Returns the id of the fault that `words` describe (Faults::Parse). After kUnknownOutcome the
   // fault may be active, and after any other error it is not.
   Result<uint64_t> Inject(raft::NodeId target, std::span<const std::string_view> words,

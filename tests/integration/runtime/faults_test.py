@@ -110,6 +110,7 @@ def test_a_refused_fault_is_not_injected(cluster):
     wait_until("all nodes answer", lambda: listed(asked) == [])
     for words, error in [("NODE 9", "there is no node 9"), ("NODE *", "the id of one node"), ("NODE 0", "of one node"),
                          ("NODE 3", "node 3 refuses: fault injection is disabled"), ("NODE", "usage"),
+                         ("TO 9", "there is no node 9"), ("NODE 2 FROM 9", "there is no node 9"),
                          ("NODE 2 FROM 1 TO 3", "node 2 can disturb only its own links"),
                          *((f"NODE 2 FOR {ms}", "FOR needs a duration") for ms in (0, -1, "2s", 1.5, 1 << 62))]:
         assert error in error_of(asked.command("FAULT.INJECT", "partition", *words.split())), words
