@@ -143,7 +143,7 @@ class SystemFiles final : public Files {
   }
   Status Replace(const std::string& from, const std::string& to) override {
     GradualUnlink old(Path(to));
-    if (rename(Path(from).c_str(), Path(to).c_str()) != 0) return FileError("rename", Path(from));
+    KIWI_RETURN_IF_ERROR(RenameOver(Path(from), Path(to)));
     KIWI_RETURN_IF_ERROR(SyncDirectory(directory_));
     old.Free();
     return {};

@@ -214,7 +214,16 @@ Result<std::string> CreateTemporaryDirectory(const std::string& prefix) {
 Status CheckWritable(const std::string& directory) {
   KIWI_RETURN_IF_ERROR(CreateDirectories(directory));
   NewFile probe(directory + "/.writable", NewFile::IfExists::kReplace);
-  return probe.Create();
+  KIWI_RETURN_IF_ERROR(probe.Create());
+  NewFile other(directory + "/.replaces", NewFile::IfExists::kReplace);
+  KIWI_RETURN_IF_ERROR(other.Create());
+  // ENOENT means that another process has checked the directory at the same time.
+  if (rename(other.partial_path().c_str(), probe.partial_path().c_str()) == 0 || errno == ENOENT)
+    return {};
+  const Status failure = FileError("replace an open file in", directory);
+  return {failure.code(), std::string(failure.message()) +
+                              ". This file system would lose checkpoints, as an SMB share does, so "
+                              "move the data to a local disk"};
 }
 
 Status SyncDirectory(const std::string& path) {
@@ -253,6 +262,12 @@ Status RemoveAll(const std::string& path) {
   if (fs::remove_all(path, error) == 0 && !error) return {};
   KIWI_RETURN_IF_ERROR(ToStatus(error, "remove", path));
   return SyncDirectory(ParentPath(path));
+}
+
+Status RenameOver(const std::string& from, const std::string& to) {
+  if (rename(from.c_str(), to.c_str()) == 0) return {};
+  const Status failure = WriteError("replace", to);
+  return !Exists(to) && rename(from.c_str(), to.c_str()) == 0 ? Status() : failure;
 }
 
 Status Move(const std::string& from, const std::string& to) {
@@ -374,7 +389,13 @@ Status NewFile::Commit() {
   const char* const from = partial_.c_str();
   const char* const to = path_.c_str();
   if (replaces_) {
-    if (rename(from, to) != 0) return WriteError("replace", path_);
+    const bool existed = Exists(path_);
+    if (const Status renamed = RenameOver(partial_, path_); !renamed.ok()) {
+      if (!existed || Exists(path_)) return renamed;
+      fd_.Reset();  // Keeps the only copy that is left.
+      return {renamed.code(), std::string(renamed.message()) +
+                                  "; the file system has deleted it, so rename " + partial_};
+    }
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
     // Fall back to link(2) on a file system without RENAME_NOREPLACE. link(2) cannot be the
     // default, because some file systems lack hard links.

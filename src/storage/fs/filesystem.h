@@ -86,7 +86,8 @@ Status CreateDirectories(const std::string& path);
 // name is not synced.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
 // Creates the directory if needed, and checks that it is writable. The check creates a temporary
-// file, because permission bits do not reveal a read-only mount.
+// file, because permission bits do not reveal a read-only mount. It also checks that an open file
+// can be replaced by a rename, as checkpoints are. An SMB share fails this check.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
 // Call this after a successful sync of a file in `directory`, before acknowledging the write.
@@ -104,6 +105,9 @@ Status LockDirectory(const std::string& path, Descriptor* lock);
 // Removes a file, or a directory with its contents. Succeeds if the path does not exist. Does not
 // follow symbolic links.
 Status RemoveAll(const std::string& path);
+// Renames a file within its directory, and replaces `to`. Does not sync. Linux's SMB client deletes
+// an open target and then fails, so the rename is repeated if the target is gone.
+Status RenameOver(const std::string& from, const std::string& to);
 // Renames a file or a directory. Across file systems, it copies whatever is still readable, and
 // removes `from` once the copy is durable.
 Status Move(const std::string& from, const std::string& to);
