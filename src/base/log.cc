@@ -2,7 +2,7 @@
 
 #include <spdlog/details/log_msg.h>
 #include <spdlog/fmt/fmt.h>
-#include <spdlog/sinks/base_sink.h>
+#include <spdlog/pattern_formatter.h>
 
 #include <algorithm>
 #include <chrono>
@@ -41,26 +41,26 @@ std::optional<LogLevel> LogLevelOf(std::string_view name) {
 
 // Formats lines and writes them to a LogFile. Lines that cannot be written are dropped, and their
 // number is reported once writing works again.
-class FileSink final : public spdlog::sinks::base_sink<std::mutex> {
+class FileSink {
  public:
-  explicit FileSink(std::unique_ptr<LogFile> file) : file_(std::move(file)) {
-    set_pattern_("%Y-%m-%dT%H:%M:%S.%f%z %t %l %n: %v");
-  }
+  explicit FileSink(std::unique_ptr<LogFile> file) : file_(std::move(file)) {}
 
- protected:
-  void sink_it_(const spdlog::details::log_msg& line) override {
+  // See LogRecord for `shape`.
+  void Log(const spdlog::details::log_msg& line, std::string_view shape) {
+    const std::scoped_lock lock(mu_);
     if (lost_ > 0) {
       const std::string text =
           fmt::format("lost log lines, because the log could not be written lines={}", lost_);
       const spdlog::details::log_msg notice(line.time, {}, "base", spdlog::level::warn, text);
-      if (Write(notice)) lost_ = 0;
+      if (Write(notice, text)) lost_ = 0;
     }
-    if (!Write(line)) ++lost_;
+    if (!Write(line, shape)) ++lost_;
   }
-  void flush_() override {}  // nothing is buffered
+  // Nothing is buffered, so this only waits for the line that is being written.
+  void Flush() { const std::scoped_lock lock(mu_); }
 
  private:
-  bool Write(const spdlog::details::log_msg& line) {
+  bool Write(const spdlog::details::log_msg& line, std::string_view shape) {
     if (g_format.load(std::memory_order_relaxed) == LogFormat::kJson) {
       const auto since_epoch = line.time.time_since_epoch();
       const auto level = spdlog::level::to_string_view(line.level);
@@ -69,13 +69,16 @@ class FileSink final : public spdlog::sinks::base_sink<std::mutex> {
            .thread = line.thread_id,
            .level = {level.data(), level.size()},
            .module = {line.logger_name.data(), line.logger_name.size()},
-           .text = {line.payload.data(), line.payload.size()}}));
+           .text = {line.payload.data(), line.payload.size()},
+           .shape = shape}));
     }
     spdlog::memory_buf_t text;
-    formatter_->format(line, text);
+    formatter_.format(line, text);
     return file_->Write({text.data(), text.size()});
   }
 
+  std::mutex mu_;
+  spdlog::pattern_formatter formatter_{"%Y-%m-%dT%H:%M:%S.%f%z %t %l %n: %v"};
   const std::unique_ptr<LogFile> file_;
   uint64_t lost_ = 0;
 };
@@ -84,6 +87,48 @@ std::unique_ptr<FileSink>& Sink() {
   static auto* const sink =
       new std::unique_ptr<FileSink>(std::make_unique<FileSink>(std::make_unique<LogFile>()));
   return *sink;
+}
+
+// Stands for each byte of an argument in LogRecord::shape. No line contains it otherwise.
+constexpr char kLogMask = '\0';
+
+// Removes the placeholder at the start of `format`, and returns it with explicit argument numbers,
+// which continue at *next.
+std::string TakePlaceholder(std::string_view* format, int* next) {
+  std::string placeholder;
+  int depth = 0;
+  do {
+    const char c = format->front();
+    format->remove_prefix(1);
+    placeholder += c;
+    if (c == '}') --depth;
+    if (c != '{') continue;
+    ++depth;
+    if (format->front() == ':' || format->front() == '}') placeholder += std::to_string((*next)++);
+  } while (depth > 0);
+  return placeholder;
+}
+
+// Appends the printable text of a line to *text, and its LogRecord::shape to *shape.
+void FormatLogLine(std::string_view format, fmt::format_args args, std::string* text,
+                   std::string* shape) {
+  constexpr size_t kLineBytesMax = 8 << 10;
+  for (int next = 0; !format.empty();) {
+    const bool escaped = format.starts_with("{{") || format.starts_with("}}");
+    if (escaped || format.front() != '{') {
+      *text += format.front();
+      *shape += format.front();
+      format.remove_prefix(escaped ? 2 : 1);
+      continue;
+    }
+    const bool is_number = args.get(next).is_arithmetic();
+    const std::string placeholder = TakePlaceholder(&format, &next);
+    const std::string piece = Printable(fmt::vformat(placeholder, args),
+                                        kLineBytesMax - std::min(kLineBytesMax - 64, text->size()));
+    *text += piece;
+    *shape +=
+        is_number || placeholder.ends_with(":s}") ? piece : std::string(piece.size(), kLogMask);
+  }
 }
 
 }  // namespace
@@ -129,18 +174,21 @@ void SetLogLevels(const LogLevels& levels) {
 }
 
 void SetLogFormat(LogFormat format) { g_format = format; }
-void FlushLog() { Sink()->flush(); }
+void FlushLog() { Sink()->Flush(); }
 
-void LogLine(size_t module, LogLevel level, std::string line) {
-  constexpr size_t kLineBytesMax = 8 << 10;
-  AppendLogHosts(&line);
-  line = Printable(line, kLineBytesMax);
+void LogLine(size_t module, LogLevel level, std::string_view format, fmt::format_args args) {
+  std::string line;
+  std::string shape;
+  FormatLogLine(format, args, &line, &shape);
+  AppendLogHosts(&shape);
+  line.append(shape, line.size());
   if (const std::string* const trace = TraceScope::Current()) {
     KeepTraceLine(*trace, kLogModules[module], line);
     line.append(" trace=").append(*trace);
+    shape.append(line, shape.size());
   }
   const std::string_view name = kLogModules[module];
-  Sink()->log({{name.data(), name.size()}, ToSpdlog(level), {line.data(), line.size()}});
+  Sink()->Log({{name.data(), name.size()}, ToSpdlog(level), {line.data(), line.size()}}, shape);
 }
 
 // --- the JSON format ---
@@ -196,16 +244,16 @@ bool TakeField(std::string_view* text, LogField* field) {
   return true;
 }
 
-std::string TakeWord(std::string_view* text) {
-  const std::string word(text->substr(0, text->find(' ')));
+std::string_view TakeWord(std::string_view* text) {
+  const std::string_view word(text->substr(0, text->find(' ')));
   text->remove_prefix(word.size());
   return word;
 }
 
-nlohmann::ordered_json TypedValue(const LogField& field) {
-  const std::string_view text = field.value;
+// `text` is the field's value without the mask.
+nlohmann::ordered_json TypedValue(const LogField& field, std::string_view text) {
   // A trace id stays a string even if it consists of digits.
-  if (field.quoted || field.name == "trace") return text;
+  if (field.quoted || field.value != text || field.name == "trace") return text;
   if (text == "true" || text == "false") return text == "true";
   if (uint64_t number = 0; ParseUint64(text, &number)) return number;
   if (int64_t number = 0; ParseInt64(text, &number)) return number;
@@ -236,18 +284,21 @@ std::string JsonLogLine(const LogRecord& record) {
   line["thread"] = record.thread;
   // Add "event" now, so that it comes before the fields and none of them can take its name.
   line["event"] = nullptr;
-  for (std::string_view text = record.text; !text.empty();) {
+  const auto unmasked = [&record](std::string_view part) {
+    return record.text.substr(static_cast<size_t>(part.data() - record.shape.data()), part.size());
+  };
+  for (std::string_view text = record.shape; !text.empty();) {
     if (text.front() == ' ') {
       text.remove_prefix(1);
       continue;
     }
     LogField field;
     if (line.size() >= kLogFieldsMax || !TakeField(&text, &field)) {
-      event.append(event.empty() ? "" : " ").append(TakeWord(&text));
+      event.append(event.empty() ? "" : " ").append(unmasked(TakeWord(&text)));
       continue;
     }
     while (line.contains(field.name)) field.name += '_';
-    line[field.name] = TypedValue(field);
+    line[field.name] = TypedValue(field, unmasked(field.value));
   }
   line["event"] = event;
   return line.dump(-1, ' ', false, nlohmann::ordered_json::error_handler_t::replace) + '\n';

@@ -3,6 +3,9 @@
 //
 //   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
 //
+// Only the format string defines fields. An argument stays one text whatever it contains, so it may
+// come from a user. The exception is the placeholder {:s}, for fields that are already formatted.
+//
 // Each top-level folder of src/ is a module with its own log level. A log statement below that
 // level costs only one load from a fixed address.
 #pragma once
@@ -68,7 +71,15 @@ void FlushLog();
 
 // Writes a line, regardless of the module's level. Inside a TraceScope (base/trace.h), appends
 // trace=ID to it.
-void LogLine(size_t module, LogLevel level, std::string line);
+void LogLine(size_t module, LogLevel level, std::string_view format, fmt::format_args args);
+
+// Implements KIWI_LOG, and checks the format at compile time.
+template <typename... Args>
+void LogFormatted(size_t module, LogLevel level, fmt::format_string<Args...> format,
+                  Args&&... args) {
+  const fmt::string_view text = format;
+  LogLine(module, level, {text.data(), text.size()}, fmt::make_format_args(args...));
+}
 
 // Rate limit for a log line that could otherwise flood the log. Thread-safe.
 //
@@ -104,6 +115,8 @@ struct LogRecord {
   std::string_view level;
   std::string_view module;
   std::string_view text;  // an event, then key=value or key="a value" fields
+  // A copy of `text` in which the arguments are masked, so that no field is found in them.
+  std::string_view shape = text;
 };
 
 // Formats the record as one line of JSON, including the newline. Unquoted numbers, true and false
@@ -113,10 +126,9 @@ std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi
 
-#define KIWI_LOG(level, ...)                                                          \
-  do {                                                                                \
-    if (::kiwi::LogEnabled(::kiwi::LogModuleOf(__FILE__), ::kiwi::LogLevel::level)) { \
-      ::kiwi::LogLine(::kiwi::LogModuleOf(__FILE__), ::kiwi::LogLevel::level,         \
-                      ::fmt::format(__VA_ARGS__));                                    \
-    }                                                                                 \
+#define KIWI_LOG(level, ...)                                                                     \
+  do {                                                                                           \
+    if (::kiwi::LogEnabled(::kiwi::LogModuleOf(__FILE__), ::kiwi::LogLevel::level)) {            \
+      ::kiwi::LogFormatted(::kiwi::LogModuleOf(__FILE__), ::kiwi::LogLevel::level, __VA_ARGS__); \
+    }                                                                                            \
   } while (false)

@@ -96,7 +96,7 @@ void LogTraceStage(size_t module, std::string_view id, std::string line) {
   line.append(" trace=").append(id);
   // Hide the current trace from LogLine, which would append the id a second time.
   const std::string* const before = std::exchange(t_trace, nullptr);
-  LogLine(module, LogLevel::kInfo, std::move(line));
+  LogFormatted(module, LogLevel::kInfo, "{:s}", line);
   t_trace = before;
 }
 

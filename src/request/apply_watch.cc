@@ -226,7 +226,7 @@ raft::ApplyMark ApplyWatch::Open(const std::string& dir, uint64_t disk_id,
   trace_end_ = last_run_.replaying ? last_index : 0;
   if (const raft::ApplyMark& mark = last_run_.mark; mark.names_record()) {
     KIWI_LOG(kError,
-             "the last run ended while it applied a command {} failures={} kills={} action={}",
+             "the last run ended while it applied a command {:s} failures={} kills={} action={}",
              last_run_.Describe(), mark.failures, mark.kills, mark.stuck ? "hold" : "retry");
   }
   return last_run_.mark;
@@ -481,7 +481,7 @@ void ApplyWatch::Follow(const Sample& sample) {
 
     if (ms >= kStallMs) SetStall(Stall{.command = command, .ms = ms});
     if (ms < log_at_ms) continue;
-    KIWI_LOG(kWarn, "a command holds up all writes {} running_ms={}", command, ms);
+    KIWI_LOG(kWarn, "a command holds up all writes {:s} running_ms={}", command, ms);
     log_at_ms = ms + std::min(ms, kStallLogIntervalMsMax);
   }
   SetStall(std::nullopt);

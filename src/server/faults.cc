@@ -366,14 +366,14 @@ Status Faults::SetDisk(std::string_view fault, std::string_view value) {
 void Faults::LogBegin(uint64_t id, const FaultOrder& order) {
   const std::string duration =
       order.duration_ms == 0 ? "" : fmt::format(" for_ms={}", order.duration_ms);
-  KIWI_LOG(kWarn, "fault injected node={} {}{}", node(), DescribeFault(id, order), duration);
+  KIWI_LOG(kWarn, "fault injected node={} {:s}{:s}", node(), DescribeFault(id, order), duration);
   Record(fmt::format("inject {} id={} amount={}{}", order.kind, id, order.amount, duration), order);
 }
 
 void Faults::LogEnd(uint64_t id, const Entry& entry, std::string_view verb) {
   const std::string hits =
       entry.rule == 0 ? "" : fmt::format(" hits={}", links_.HitsOf(entry.rule));
-  KIWI_LOG(kWarn, "fault cleared node={} {}{}", node(), DescribeFault(id, entry.order), hits);
+  KIWI_LOG(kWarn, "fault cleared node={} {:s}{:s}", node(), DescribeFault(id, entry.order), hits);
   Record(fmt::format("{} {} id={}{}", verb, entry.order.kind, id, hits), entry.order);
 }
 

@@ -363,9 +363,9 @@ void CheckpointScheduler::LogWritten(LogIndex index, int64_t duration_ns) const 
                           std::max<int64_t>(0, run_.applied_ns - durable_ns_) / kNsPerMs);
   }
   if (closed_ || limiter.Due()) {
-    KIWI_LOG(kInfo, "checkpoint written {}", details);
+    KIWI_LOG(kInfo, "checkpoint written {:s}", details);
   } else {
-    KIWI_LOG(kDebug, "checkpoint written {}", details);
+    KIWI_LOG(kDebug, "checkpoint written {:s}", details);
   }
 }
 

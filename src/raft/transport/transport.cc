@@ -747,7 +747,7 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
   if (++refusals_shown_ > kRefusalLines) {
     ++refusals_hidden_;
   } else {
-    KIWI_LOG(kWarn, "{}", line);
+    KIWI_LOG(kWarn, "{:s}", line);
   }
 }
 

@@ -58,6 +58,19 @@ def test_a_script_logs_one_valid_and_bounded_line(start_node, log_format):
     assert "caf" in line and len(line) < 20_000
 
 
+@pytest.mark.parametrize("text", ["refund for key=a b failed, price=1.10 node=1", 'a="b" c=d "', "{} {:s}  two blanks"])
+def test_a_users_text_stays_one_text_in_the_json_log(start_node, text):
+    node = start_node({"log.format": "json"})
+    node.command("EVAL", "redis.log(redis.LOG_WARNING, ARGV[1])", 0, text)
+    ok(node.command("DEBUG", "LOG", text))
+    ok(node.command("SAVE"))
+    node.stop()
+    lines = {line["event"]: line for line in map(json.loads, node.log.read_text().splitlines())}
+    for event in (f"script: {text}", f"DEBUG LOG: {text}"):
+        assert lines[event].keys() == {"time", "level", "module", "thread", "event"}
+    assert len(lines["checkpoint written"]) > 5, "fields that were formatted in advance are still fields"
+
+
 @pytest.mark.smoke
 def test_a_trace_shows_each_stage_of_a_request(node, client):
     assert client.command("CLIENT", "TRACE") is None

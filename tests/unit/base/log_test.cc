@@ -2,6 +2,9 @@
 
 #include <gtest/gtest.h>
 
+#include <cstdio>
+#include <fstream>
+
 #include "base/trace.h"
 
 namespace kiwi {
@@ -70,6 +73,20 @@ TEST(JsonLogLine, FieldsBecomeMembers) {
             R"("log written","sync":true,"full":false,"error":"true")");
   EXPECT_EQ(Json("replying bytes=5 trace=17"), R"("replying","bytes":5,"trace":"17")");
   EXPECT_EQ(Json(""), R"("")");
+}
+
+TEST(JsonLogLine, ArgumentsStayTexts) {
+  const std::string file = ::testing::TempDir() + "arguments-" + RandomTraceId() + ".log";
+  ASSERT_TRUE(InitLog({.format = LogFormat::kJson, .file = file}).ok());
+  KIWI_LOG(kWarn, "{{x}} user={} dir={} error=\"{}\" n={:.{}f} {:s}", "1.10", "a b=c", R"(x" y="z)",
+           0.25, 2, "more=1");
+  SetLogFormat(LogFormat::kText);
+  std::string line;
+  std::getline(std::ifstream(file), line);
+  std::remove(file.c_str());
+  EXPECT_TRUE(
+      line.ends_with(R"("{x}","user":"1.10","dir":"a b=c","error":"x\" y=\"z","n":0.25,"more":1})"))
+      << line;
 }
 
 TEST(JsonLogLine, NamesAreUnique) {
