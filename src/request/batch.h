@@ -332,7 +332,8 @@ struct Event {
 //     acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kUnmarked, kQuorum, kLease };
 
-// A batch's proof that this node's data are fresh enough. It lasts for the rest of the batch.
+// A batch's proof that this node's data are fresh enough. It lasts for the rest of the batch,
+// unless a command shows newer data from another node.
 class Freshness {
  public:
   ReadGrant grant() const { return grant_; }

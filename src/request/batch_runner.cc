@@ -314,6 +314,8 @@ Step BatchRunner::ExecuteDetached(Batch& batch, Request& request) {
   if (!batch.detached) batch.detached = BeginDetachedCall(batch);
   const Step step = ExecuteLocally(batch, request);
   if (step != Step::kAwaitEvent) path_.memory.Release(batch);  // The call's own writes are applied.
+  // The shards' leaders may have shown writes that are newer than the batch's proof of freshness.
+  if (step == Step::kDone && IsSharded()) batch.pass.freshness.Grant(ReadGrant::kNone);
   return step;
 }
 

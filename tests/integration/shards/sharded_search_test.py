@@ -10,6 +10,7 @@ from testing.cluster import STEADY
 from testing.ctl import ctl, recover, succeeded
 from testing.paths import is_sanitized
 from testing.resp import RespError, as_dict, error_of, info, ok, unanswered
+from testing.server import FAULTS
 from testing.shards import SLOTS, Shards, await_migration, key_slot, migrate_command
 from testing.wait import join_all, wait_until
 
@@ -203,6 +204,34 @@ def test_a_query_does_not_touch_keys_for_a_client_that_forbids_it(start_shards):
         before = shards.leader(1).command("OBJECT", "FREQ", key)
         assert client.pipeline([("FT.SEARCH", "docs", "@n:[100 100]")] * 50)[-1][0] == 1
         assert shards.leader(1).command("OBJECT", "FREQ", key) <= before
+
+
+def test_a_read_after_a_query_does_not_go_back_in_time(start_shards):
+    """The query runs on the leader, and the reads of its pipeline on a follower that lags."""
+    shards = start_filled(start_shards, 0, nodes=3, args=STEADY | FAULTS)
+    leader, follower, key = shards.leader(0), shards.clusters[0].followers()[0], shards.key_on(0, "doc:")
+    leader.command("HSET", key, "n", 0)
+    leader.command("FAULT.INJECT", "delay", 30, "to", follower.id)
+    done = threading.Event()
+
+    def count():
+        with leader.client() as client:
+            while not done.is_set():
+                client.command("HINCRBY", key, "n", 1)
+
+    writer = threading.Thread(target=count)
+    writer.start()
+    try:
+        reader, read = follower.client(), ("HGET", key, "n")
+        ok(reader.command("READONLY"))
+        for _ in range(10):
+            _, found, later = reader.pipeline([read, ("FT.SEARCH", "docs", "*"), read])
+            assert int(later) >= int(found[2][1])
+            _, rows, later = reader.pipeline([read, ("FT.AGGREGATE", "docs", "*", "LOAD", 1, "@n"), read])
+            assert int(later) >= int(rows[1][1])
+    finally:
+        done.set()
+        join_all([writer])
 
 
 def test_a_query_has_the_priority_of_its_user_on_all_shards(start_shards):
