@@ -147,7 +147,7 @@ struct Request {
   bool reported = false;    // TransactionRunner has counted this WATCH or MULTI.
   // ReadPath has proposed to delete the read's expired keys. Reset if the read must try again.
   bool expiry_proposed = false;
-  uint8_t expiry_failures = 0;  // How often a leader change has lost that proposal.
+  uint8_t expiry_failures = 0;  // How often that proposal has failed.
   // The transaction of an EXEC request. It is kept until the batch ends, because deferred replies
   // may refer to its arguments.
   std::unique_ptr<Transaction> transaction;

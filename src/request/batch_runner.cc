@@ -81,16 +81,16 @@ bool MustEndPassFor(Step step, const Batch& batch) {
          (step >= Step::kAwaitEventAfterReplies && !batch.outcome.replies.empty());
 }
 
-// Call this when a pass's proposal was lost in a leader change. If the pass was deleting expired
-// keys for a read, lets the read propose that deletion again; otherwise the read would return the
-// expired keys. After kFailuresMax lost proposals, the read is refused.
-void RetryExpiry(Batch& batch) {
+// Call this when a pass's proposal has failed. If the pass was deleting expired keys for a read,
+// lets the read propose that deletion again; otherwise the read would return the expired keys.
+// Returns false if the read must be refused, because that has failed too often.
+bool RetryExpiry(Batch& batch) {
   constexpr int kFailuresMax = 5;
-  if (batch.pass.log.removals.empty()) return;
+  if (batch.pass.log.removals.empty()) return true;
   Request& read = batch.requests[batch.pass.next];
-  if (!std::exchange(read.expiry_proposed, false)) return;
+  if (!std::exchange(read.expiry_proposed, false)) return true;
   batch.pass.freshness.Grant(ReadGrant::kNone);
-  if (++read.expiry_failures == kFailuresMax) batch.pass.freshness.OnRefusal();
+  return ++read.expiry_failures < kFailuresMax;
 }
 
 // Replaces the request's reply, which starts at `begin`, by `error`. Does nothing if `error` is
@@ -600,7 +600,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   }
 
   batch.outcome.times.sampled = false;
-  if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
+  const bool read_fails = !RetryExpiry(batch);
 
   // The node did not retry the write, because the client has disconnected. Close the session, so
   // that the client's later writes do not run either.
@@ -631,9 +631,10 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   // The failed pass may have been only a barrier, logged so that the next request could wait for
   // memory. Reject that request, because its write would fail in the same way. If the outcome is
   // unknown, as after a leader change, let the request try again instead.
-  if (pass.memory.awaited() && !unknown) {
+  if ((pass.memory.awaited() && !unknown) || read_fails) {
     batch.DropRecords();
-    path_.recorder.RejectVerbatim(batch, batch.requests[pass.next], text);
+    path_.recorder.RejectVerbatim(batch, batch.requests[pass.next],
+                                  unknown ? std::string(kNoLeaderError) : text);
     Advance(batch);
   }
   CompleteUnlessHeld(batch);

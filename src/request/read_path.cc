@@ -12,6 +12,7 @@
 #include "raft/node/read_queue.h"
 #include "request/command_kind.h"
 #include "request/dispatcher.h"
+#include "request/errors.h"
 #include "request/internal_write.h"
 #include "request/thread_state.h"
 
@@ -348,14 +349,15 @@ bool ReadPath::MustExpireFirst(const Batch& batch, const Request& request,
 
 // A read waits for the deletion of expired keys, with these exceptions:
 // - It waits only once, because keys that keep expiring could otherwise delay it forever.
-// - It does not wait while the log cannot be written. The replicated clock then stands still, and
-//   the keys stay readable.
+// - While the log cannot be written, the replicated clock stands still. ExpireFirst then refuses a
+//   read of any consistency level, unless the keys are already hidden.
 // - A read that accepts stale data must work without a leader, so it waits only for a key that has
 //   been expired for longer than its staleness bound. Even a node that has applied every write can
 //   hold such a key, for example just after a restart of all nodes.
 bool ReadPath::MayExpire(const Batch& batch, const Request& request,
                          const keyspace::DueKeys& due) const {
-  if (due.expired().empty() || request.expiry_proposed || node_->storage_failed()) return false;
+  if (due.expired().empty() || request.expiry_proposed) return false;
+  if (node_->storage_failed()) return due.any();
   const commands::ReadConsistency wanted = batch.session().consistency();
   return wanted.level == commands::ReadLevel::kLinearizable ||
          (wanted.level == commands::ReadLevel::kBounded &&
@@ -363,6 +365,7 @@ bool ReadPath::MayExpire(const Batch& batch, const Request& request,
 }
 
 Step ReadPath::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
+  if (node_->storage_failed()) return batch.Reject(kCannotExpireError);
   if (const std::optional<Step> refusal = admission_->AdmitToLog(batch)) return *refusal;
   request.expiry_proposed = true;
   if (dispatcher_->paused()) {

@@ -236,7 +236,7 @@ bool Node::FreshWithin(int64_t staleness_ns) {
   return KeepFresh(reads_.CheckFreshness(staleness_ns));
 }
 
-// While the log cannot be written, expired keys stay readable, which a lease must not allow.
+// A node that cannot write its log falls behind, so it does not rely on a lease.
 bool Node::LeaseCovers(HashSlots slots) {
   return !storage_failed() && KeepFresh(reads_.CheckLease(slots));
 }

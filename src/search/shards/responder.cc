@@ -150,7 +150,9 @@ void ShardResponder::Job::Run() {
       !patience_.EndedAt(owner_.local_.clock->MonotonicNs()))
     return service_.Await(*index, version, patience_, [this] { Schedule(); });
   if (!body.ok()) return Fail(body.status());
-  if (!due.any() || clock_advanced_ || node_.storage_failed()) return Succeed(*body, 0);
+  if (!due.any() || clock_advanced_) return Succeed(*body, 0);
+  if (node_.storage_failed())
+    return Finish(Status(StatusCode::kBusy, "its leader cannot log the expiry of a document"));
 
   // As in any read, a key that has expired since the last entry may be neither returned nor left
   // out (keyspace/due_keys.h). An entry advances the replicated clock, which hides the key.

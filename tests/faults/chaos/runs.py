@@ -61,7 +61,7 @@ class Run:
         skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {
             "seed": seed, "folder": str(folder), "pace": 150, "follower_reads": 0.2, "weak_reads": 0.2,
-            "skew_ms": skew_ms, "drift_percent": 50 if readindex else 9, "alone": nodes == 1,
+            "skew_ms": skew_ms, "drift_percent": 50 if readindex else 9,
             "certificate": certificates.client() if self.cluster.servers[0].tls else None,
             # Monotonic clocks count the time, except while a standalone node is down.
             "expiry_slack_ms": None if readindex else 30 if nodes > 1 else 30 + 2 * skew_ms,

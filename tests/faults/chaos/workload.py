@@ -24,8 +24,6 @@ TOTAL = 400
 BUCKETS_A_SECOND = 10
 TIMEOUT_SECONDS = 1.5
 LATE_MS = 3000  # Allows for elections, pauses and slow clocks.
-# Expiring a key needs a log entry, which a single node cannot write while its disk is full.
-LATE_ALONE_MS = LATE_MS + 9000
 
 # family: (share of the operations, keys an epoch, {operation: share})
 FAMILIES = {
@@ -239,8 +237,7 @@ class ChaosClient:
         life_ms = self.chance.randint(100, 1500)
         slack_ms = self.settings["expiry_slack_ms"]  # None if the clocks may drift too much to decide.
         early = least_life_us(life_ms, slack_ms)
-        late_ms = LATE_ALONE_MS if self.settings["alone"] else LATE_MS
-        late = 0 if slack_ms is None else (life_ms + slack_ms + late_ms) * 1000
+        late = 0 if slack_ms is None else (life_ms + slack_ms + LATE_MS) * 1000
         self.do(key, f"SETPX ={fresh} {early} {late}", ("SET", key, fresh, "PX", life_ms), ok)
 
     def compare_and_set(self, key, fresh):

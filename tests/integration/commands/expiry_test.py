@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from testing.resp import RespError, info
+from testing.resp import RespError, error_of, info, ok
 from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.wait import wait_until
 
@@ -151,18 +151,32 @@ def test_nothing_is_deleted_while_clients_are_paused(node):
     assert info(client, "stats")["expired_keys"] == "3"
 
 
-def test_keys_do_not_expire_while_the_log_fails(start_node):
-    """Reads continue. A key that no client saw expire stays alive until the log reaches its expiry time."""
+@pytest.mark.parametrize("known", [True, False], ids=["after_a_failed_write", "the_read_finds_the_fault"])
+def test_an_expired_key_is_not_served_while_the_log_fails(start_node, known):
+    """The key is not reported as missing either, because only a log entry makes sure that it stays gone."""
     node = start_node({"raft.fsync": "always", **FAULTS, **REPORT_UNKNOWN})
     with node.client() as client:
-        assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
+        ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0"))
+        ok(client.command("FT.CREATE", "docs", "PREFIX", 1, "doc", "SCHEMA", "n", "NUMERIC"))
+        ok(client.command("SET", "lasting", "v", "EX", 1000))
+        client.pipeline([("HSET", "doc", "n", 1), ("HSET", "hash", "field", 1, "other", 2)])
+        assert client.command("FT.SEARCH", "docs", "*")[0] == 1
+        client.pipeline([("MULTI",), ("PEXPIRE", "doc", 2000), ("HPEXPIRE", "hash", 2000, "FIELDS", 1, "field"), ("EXEC",)])
         deadline = make(client, 2000, "k")
-        assert client.command("FAULT.DISK", "fail-all-syncs", "1") == "OK"
-        while not isinstance(client.command("SET", "x", "y"), RespError):
+        ok(client.command("FAULT.DISK", "fail-all-syncs", "1"))
+        while known and not isinstance(client.command("SET", "x", "y"), RespError):
             pass
         past(deadline)
-        assert client.command("GET", "k") == b"v"
-        assert client.command("PTTL", "k") == 0
+        for read in [("GET", "k"), ("EXISTS", "k"), ("PTTL", "k"), ("KEYS", "*"), ("SCAN", 0, "COUNT", 100_000),
+                     ("HGET", "hash", "field"), ("HGETALL", "hash"), ("FT.SEARCH", "docs", "*"), ("WATCH", "k"),
+                     ("EVAL", "return redis.call('GET', KEYS[1])", 1, "k")]:
+            assert error_of(client.command(*read)).startswith("MISCONF"), read
+        assert "MISCONF" in error_of(client.pipeline([("MULTI",), ("GET", "k"), ("EXEC",)])[-1])
+        assert client.command("GET", "lasting") == b"v"
+        ok(client.command("CLIENT", "CONSISTENCY", "ANY"))
+        assert error_of(client.command("GET", "k")).startswith("MISCONF")
+        ok(client.command("FAULT.DISK", "fail-all-syncs", "0"))
+    wait_until("the key is gone", lambda: node.command("GET", "k") is None)
 
 
 def test_the_first_read_after_a_pause_deletes_a_key_that_is_hidden_already(client):
