@@ -305,14 +305,17 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
                              .room = applied ? nullptr : &room};
   const bool repeats =
       ctx.budget != nullptr && budget.NoteProgram({target.program, &target.program->text});
-  const lua::CallResult result = interpreter->Call(program,
-                                                   {.name = target.name,
-                                                    .keys = ctx.args.subspan(3, key_count),
-                                                    .args = ctx.args.subspan(3 + key_count),
-                                                    .seed = ctx.seed,
-                                                    .budget = work,
-                                                    .repeats_program = repeats},
-                                                   host, ctx.reply);
+  const uint64_t level = applied ? ctx.db.access().feature_level : ctx.server->feature_level();
+  const lua::CallResult result =
+      interpreter->Call(program,
+                        {.name = target.name,
+                         .keys = ctx.args.subspan(3, key_count),
+                         .args = ctx.args.subspan(3 + key_count),
+                         .seed = ctx.seed,
+                         .budget = work,
+                         .repeats_program = repeats,
+                         .guards_library = level >= keyspace::kLevelOfVersion14},
+                        host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());
   if (applied && result.stop == lua::Stop::kBudget && !counted_by_exec)

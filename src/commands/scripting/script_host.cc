@@ -337,6 +337,11 @@ void ScriptHost::Time(resp::ReplyWriter& reply) {
   reply.BulkInteger(unix_us_ % 1'000'000);
 }
 
+bool ScriptHost::MayWrite(Args args) {
+  const Command* const command = Find(&args);
+  return command != nullptr && MustBeLogged(*command);
+}
+
 std::optional<bool> ScriptHost::MayCall(Args args) {
   const Command* const command = Find(&args);
   if (command == nullptr || command->Is(kInternal) || !CommandTable::ArityOk(*command, args.size()))

@@ -88,6 +88,7 @@ class ScriptHost final : public lua::Host {
 
   bool Call(Args args, int resp_version, bool uses_reply, std::string* reply,
             int64_t* work_left) noexcept override;
+  bool MayWrite(Args args) override;
   std::optional<bool> MayCall(Args args) override;
   void Log(int level, std::string_view text) override;
   lua::Stop Poll() override { return watched_.Poll(); }

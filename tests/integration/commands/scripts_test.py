@@ -8,7 +8,7 @@ from testing.cluster import STEADY, wait_equal
 from testing.contexts import in_multi, in_script
 from testing.resp import RespError, encode, error_of, ok
 from testing.server import FAULTS
-from testing.upgrades import BASE_LEVEL, HOLD, LEVEL
+from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, RELEASED_LEVEL
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -305,10 +305,56 @@ def test_the_messages_of_a_connection_keep_their_order_on_other_nodes(start_clus
     check_order(follower.client())
 
 
-def test_a_library_starts_each_call_with_the_same_local_variables(client):
-    library = "#!lua name=l\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"
-    client.command("FUNCTION", "LOAD", library)
-    assert client.pipeline([("FCALL", "count", 0)] * 2) == [1, 1]
+COUNTER = """#!lua name=l
+local n = 0
+redis.register_function('count', function() n = n + 1 return n end)
+redis.register_function('store', function(keys)
+  redis.call('INCR', keys[1])
+  n = n + 1
+  pcall(redis.call, 'RPUSH', keys[2], n)
+  return n
+end)"""
+
+
+def test_a_function_that_changes_its_library_fails_before_its_next_write(cluster):
+    client = cluster.followers()[0].client()
+    client.command("FUNCTION", "LOAD", COUNTER)
+    for call in [("FCALL", "count", 0), ("FCALL", "store", 2, "calls", "numbers")]:
+        for reply in client.pipeline([call, call]) + client.pipeline([("MULTI",), call, ("EXEC",)])[-1]:
+            assert error_of(reply).startswith("ERR The function has changed 'n'")
+    assert client.pipeline([("GET", "calls"), ("EXISTS", "numbers")]) == [b"3", 0]
+    wait_equal(cluster.servers)
+
+
+def test_the_change_of_a_library_is_discarded_while_an_older_node_may_apply_it(start_node):
+    client = start_node({HOLD: RELEASED_LEVEL}).client()
+    client.command("FUNCTION", "LOAD", COUNTER)
+    assert client.pipeline([("FCALL", "count", 0), ("FCALL", "store", 2, "calls", "numbers")] * 2) == [1] * 4
+
+
+STATE = """#!lua name=l
+local unset, number, text, call, json = nil, 1, 'a'
+local nested = {list = {1, 2}, flag = true}
+local letters = ('abc'):gmatch('.')
+local function counter() local hidden = 0 return function() hidden = hidden + 1 end end
+local counters = {counter()}
+redis.register_function('f', function() %s return redis.call('ECHO', 'done') end)"""
+
+
+@pytest.mark.parametrize("code, variable", [
+    ("unset = (unset or 0) + 1", "unset"), ("text = text .. 'b'", "text"), ("number = nil", "number"),
+    ("nested.list[2] = 3", "nested"), ("table.insert(nested.list, 3)", "nested"), ("nested.flag = nil", "nested"),
+    ("rawset(nested, 'new', {})", "nested"), ("setmetatable(nested.list, {})", "nested"), ("letters()", "letters"),
+    ("counters[1]()", "hidden"), ("unset = text:gmatch('.')", "unset"), ("nested.flag = redis.call", "nested"),
+    ("nested = {} for i = 1, 1e5 do local garbage = {i} end", "nested"),
+    ("number = number + 1 number = number - 1 text = 'a' nested.flag = number == 1", None),
+    ("for i = 1, 100 do nested[i] = i end for i = 1, 100 do nested[i] = nil end", None),
+    ("for i = 1, 1e5 do local garbage = {nested, text .. i} end", None),
+    ("call = call or redis.call json = json or cjson nested.encode = cjson.encode nested.pairs = pairs", None)])
+def test_only_a_lasting_change_of_a_library_is_an_error(client, code, variable):
+    assert client.command("FUNCTION", "LOAD", STATE % code) == b"l"
+    reply = client.command("FCALL", "f", 0)
+    assert error_of(reply).startswith(f"ERR The function has changed '{variable}'") if variable else reply == b"done"
 
 
 def test_coroutines_and_imitated_views_write_alike_on_all_nodes(cluster):

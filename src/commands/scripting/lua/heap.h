@@ -20,10 +20,11 @@ namespace kiwi::lua {
 // The reason for stopping a script. Unlike a Lua error, a stop cannot be caught by the script.
 enum class Stop : uint8_t {
   kNone,
-  kBudget,     // The work budget is used up.
-  kKilled,     // By SCRIPT KILL or FUNCTION KILL.
-  kAbandoned,  // The host will run the script again, for example through the log.
-  kNoRoom,     // The node's account has refused memory to a script that is not logged.
+  kBudget,          // The work budget is used up.
+  kKilled,          // By SCRIPT KILL or FUNCTION KILL.
+  kAbandoned,       // The host will run the script again, for example through the log.
+  kNoRoom,          // The node's account has refused memory to a script that is not logged.
+  kChangedLibrary,  // A function has changed the state of its library (library_state.h).
 };
 
 // The allocator's state. Stored at the start of the range, and so part of each image.

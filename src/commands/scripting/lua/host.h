@@ -25,6 +25,8 @@ class Host {
   // `uses_reply` is false for a call that is a statement, where only an error matters.
   virtual bool Call(Args args, int resp_version, bool uses_reply, std::string* reply,
                     int64_t* work_left) noexcept = 0;
+  // Returns false if the command is known to change nothing.
+  virtual bool MayWrite(Args /*args*/) { return true; }
   // Returns whether the ACL user may run the command, or nullopt if the command is unknown.
   virtual std::optional<bool> MayCall(Args args) = 0;
   // Implements redis.log. `level` is 0 for debug, 1 for verbose, 2 for notice and 3 for warning.

@@ -62,8 +62,24 @@ struct Prototype {
   Value* constants;
   uint32_t* code;
   Prototype** children;
-  void* debug_information[4];
+  void* lines_and_locals[2];
+  String** upvalue_names;
+  String* source;
   int upvalue_count, constant_count, code_size, line_count, child_count, local_count;
+};
+// Mirrors of the leading members of UpVal and Closure. The upvalues follow a Closure: as Values for
+// a C function, and otherwise as pointers to Upvalues.
+struct Upvalue {
+  void* next;
+  uint8_t type, marks;
+  Value* value;
+};
+struct Closure {
+  void* next;
+  uint8_t type, marks, is_c, upvalue_count;
+  void* gray_list;
+  Table* environment;
+  void* code;  // a Prototype, or a C function
 };
 // Mirrors of the leading members of Lua's CallInfo, global_State and lua_State.
 struct Frame {

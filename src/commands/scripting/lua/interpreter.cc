@@ -120,7 +120,12 @@ std::string ErrorText(lua_State* L, std::string_view script) {
   return text;
 }
 
-std::string StopText(Stop stop, bool function) {
+std::string StopText(Stop stop, bool function, std::string_view changed_variable) {
+  if (stop == Stop::kChangedLibrary) {
+    return "ERR The function has changed '" + std::string(changed_variable) +
+           "', a local variable of its library, and the next call would not see that. Keep the "
+           "state in a key, or set the variable while the library loads.";
+  }
   if (stop == Stop::kNoRoom) return std::string(memory::kNoRoomError);
   if (stop == Stop::kBudget) return "ERR Script exceeded the limit of time or memory for one call";
   return function ? "ERR Script killed by user with FUNCTION KILL."
@@ -185,6 +190,15 @@ void RaiseStop(lua_State* L) {
   // Throw a C++ exception rather than a Lua error. A Lua error would first run the script's xpcall
   // handler, with hooks disabled.
   throw StopException();
+}
+
+void StopIfLibraryChanged(lua_State* L) {
+  Run& run = RunOf(L);
+  const std::optional<std::string_view> variable = run.library->FindChange(L, run.image);
+  if (!variable) return;
+  run.changed_variable = *variable;
+  HeapOf(L).stop = Stop::kChangedLibrary;
+  RaiseStop(L);
 }
 
 void Charge(lua_State* L, int64_t work) {
@@ -309,11 +323,15 @@ std::string Interpreter::Load(const Program& program, std::vector<Function>* fun
   std::string error = Compile(program, has_room ? kReloadBudget : kLoadBudget, functions, work);
   if (error.empty() && program.library && functions->empty()) error = "ERR No functions registered";
   std::string image = error.empty() ? heap_.TakeImage() : std::string();
+  LibraryState library = error.empty() && program.library ? LibraryState(L_) : LibraryState();
   heap_.Trim();
   if (!error.empty()) return error;
-  images_.push_front({.key = KeyOf(program), .bytes = std::move(image), .load_work = *work});
+  images_.push_front({.key = KeyOf(program),
+                      .bytes = std::move(image),
+                      .load_work = *work,
+                      .library = std::move(library)});
   by_key_[KeyOf(program)] = images_.begin();
-  cached_bytes_ += images_.front().bytes.size();
+  cached_bytes_ += images_.front().memory_bytes();
   DropImages(program, 1);
   return {};
 }
@@ -321,7 +339,7 @@ std::string Interpreter::Load(const Program& program, std::vector<Function>* fun
 void Interpreter::DropImages(const Program& program, size_t kept_min) {
   const size_t bytes_max = std::min(kImageBytesMax, program.heap_bytes_max / 8);
   while (images_.size() > kImagesMax || (cached_bytes_ > bytes_max && images_.size() > kept_min)) {
-    cached_bytes_ -= images_.back().bytes.size();
+    cached_bytes_ -= images_.back().memory_bytes();
     by_key_.erase(images_.back().key);
     images_.pop_back();
   }
@@ -353,7 +371,11 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   heap.budget = call.budget;
   heap.Limit(program.heap_bytes_max + HeapBytesOf(call.keys) + HeapBytesOf(call.args),
              program.room);
-  Run run{.host = &host, .random_state = Random(call.seed).Next()};
+  const bool guards = call.guards_library && image->library.values() != 0;
+  Run run{.host = &host,
+          .random_state = Random(call.seed).Next(),
+          .library = guards ? &image->library : nullptr,
+          .image = image->bytes};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
   const bool finished = RunProtected(L_, [&](lua_State* L) {
@@ -371,6 +393,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
       SetKeysAndArgs(L, call.keys, call.args);
     }
     if (PassStop(L, lua_pcall(L, arguments, 1, 1)) == 0) {
+      if (guards) StopIfLibraryChanged(L);
       WriteValue(L, run.resp_version == 3, reply);
     } else {
       reply.Error(ErrorText(L, call.name));
@@ -383,16 +406,17 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
       .heap_bytes = heap_.peak_bytes()};
   heap.run = nullptr;
   heap_.Trim();
-  if (program.room != nullptr) DropImages(program, 0);  // Each worker has a cache of its own.
   if (result.stop != Stop::kNone) {
     reply.buffer().resize(begin);
     if (result.stop != Stop::kAbandoned) {
-      reply.Error(StopText(result.stop, program.library) + " script: " + std::string(call.name));
+      reply.Error(StopText(result.stop, program.library, run.changed_variable) +
+                  " script: " + std::string(call.name));
     }
   } else if (!finished) {
     reply.buffer().resize(begin);
     reply.Error("ERR not enough memory script: " + std::string(call.name));
   }
+  if (program.room != nullptr) DropImages(program, 0);  // Each worker has a cache of its own.
   return result;
 }
 

@@ -18,6 +18,7 @@
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
+#include "commands/scripting/lua/library_state.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -49,6 +50,8 @@ struct ScriptCall {
   int64_t budget = 0;  // in instructions of the virtual machine
   // Whether the transaction's previous call ran this program. Must be the same on all nodes.
   bool repeats_program = false;
+  // Whether a change of the library's state ends the call. Otherwise the change is discarded.
+  bool guards_library = true;
 };
 
 struct CallResult {
@@ -101,6 +104,9 @@ class Interpreter {
     ImageKey key;
     std::string bytes;
     int64_t load_work = 0;
+    LibraryState library;
+
+    size_t memory_bytes() const { return bytes.size() + library.memory_bytes(); }
   };
   static constexpr size_t kImagesMax = 256;
   static constexpr size_t kImageBytesMax = 8 << 20;

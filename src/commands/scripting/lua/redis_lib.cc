@@ -90,6 +90,13 @@ int CallCommand(lua_State* L, bool raise) {
   }
   Run& run = RunOf(L);
   ChargeArguments(L, t_call.args);
+  // A function that has changed its library must not store what it derives from that change. The
+  // comparison is free of charge, so it is repeated only after the call has done as much work.
+  if (run.library != nullptr && HeapOf(L).budget <= run.compare_at_budget &&
+      run.host->MayWrite(t_call.args)) {
+    StopIfLibraryChanged(L);
+    run.compare_at_budget = HeapOf(L).budget - run.library->values();
+  }
   t_call.reply.clear();
   const bool uses_reply = overrides::StateOf(L).frame->wanted_results != 0;
   if (!run.host->Call(t_call.args, run.resp_version, uses_reply, &t_call.reply,

@@ -14,6 +14,7 @@
 #include "commands/scripting/lua/function.h"
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
+#include "commands/scripting/lua/library_state.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -37,6 +38,12 @@ struct Run {
   std::vector<Function>* registers = nullptr;  // collects a library's functions while it is loading
   uint32_t hooks = 0;                          // number of times that the count hook has run
   size_t held_bytes = 0;                       // total size of all HeldBuffers
+
+  const LibraryState* library = nullptr;   // null if the call has no state that it must keep
+  std::string_view image = {};             // the image from which the call has started
+  std::string_view changed_variable = {};  // set with Stop::kChangedLibrary
+  // The work budget at or below which the next write compares the library's state.
+  int64_t compare_at_budget = std::numeric_limits<int64_t>::max();
 };
 
 inline HeapState& HeapOf(lua_State* L) {
@@ -74,6 +81,8 @@ class HeldBuffer {
 
 // Ends the script for the reason in HeapState::stop.
 [[noreturn]] void RaiseStop(lua_State* L);
+// Ends the call if it has changed the state of its library. Run::library must be set.
+void StopIfLibraryChanged(lua_State* L);
 // Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
 // Charges a recursive encoder or decoder for a container at `depth`. An error would have to

@@ -499,7 +499,9 @@ TEST_F(SandboxTest, LibrariesRegisterFunctions) {
     std::string out;
     resp::ReplyWriter reply(&out, 2);
     const std::string_view keys[] = {"k"};
-    interpreter_.Call(library, {.name = "f", .keys = keys, .budget = budget_}, host_, reply);
+    interpreter_.Call(library,
+                      {.name = "f", .keys = keys, .budget = budget_, .guards_library = false},
+                      host_, reply);
     EXPECT_EQ(out, "*3\r\n:1\r\n*1\r\n$1\r\nk\r\n*0\r\n") << "n begins anew";
   }
   const std::string error =
