@@ -1,6 +1,6 @@
 // A key's last access time and access frequency, packed into 32 bits of its Object. Used by
 // eviction, OBJECT IDLETIME and OBJECT FREQ. Not replicated: each node records the accesses that it
-// sees.
+// sees, and those that it learns from the other nodes.
 #pragma once
 
 #include <algorithm>

@@ -36,6 +36,23 @@ FoundScripts FindScriptsHere(const ServerView& server, const std::vector<std::st
   return {as_of, keyspace::ScriptStore::Encode(found)};
 }
 
+// Does not wait for the stripe, because a long script would hold up all calls between the members.
+KeyAccesses FindAccessesHere(const ServerView& server, const std::string& key) {
+  keyspace::Keyspace& keyspace = server.path->keyspace;
+  keyspace::StripeSet stripes;
+  stripes.AddKey(key);
+  const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kSharedBriefly,
+                                  MayBlock::kNo);
+  if (!lock.held()) return {.locked = true};
+  const keyspace::AccessContext access = server.path->reads.Now(/*due=*/nullptr);
+  KeyAccesses accesses;
+  for (int db = 0; db < keyspace.databases(); ++db) {
+    if (const auto* const object = keyspace::Db(keyspace, db, access).FindNoTouch(key))
+      accesses.found.push_back({static_cast<uint32_t>(db), object->access().bits()});
+  }
+  return accesses;
+}
+
 }  // namespace
 
 ClientLines ListHere(const ServerView& server, const ClientFilter& filter,
@@ -92,6 +109,7 @@ void ServePeers(const ServerView& server) {
   serve(kUnblockClient, std::bind_front(UnblockHere, std::cref(server)));
   serve(kPauseClients, std::bind_front(PauseHere, std::cref(server)));
   serve(kFindScripts, std::bind_front(FindScriptsHere, std::cref(server)));
+  serve(kFindAccesses, std::bind_front(FindAccessesHere, std::cref(server)));
   serve(kFindRedirectTarget, [&server](raft::NodeId from, uint64_t id) {
     return ClientCount{.conclusive = server.clients->Issued(id),
                        .count = server.invalidations->AdmitTarget(from, id) ? 1u : 0u};

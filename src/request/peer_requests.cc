@@ -32,6 +32,20 @@ uint64_t RedirectIdOf(commands::Args args) {
   return 0;
 }
 
+// Returns the later access, with the higher of the two counters. Adding them would count each write
+// once for each node.
+keyspace::Access CombineAccesses(keyspace::Access own, keyspace::Access other, uint32_t now_s,
+                                 const keyspace::KeyspaceOptions& options) {
+  if (other.bits() == 0) return own;
+  if (own.bits() == 0) return other;
+  const keyspace::FrequencyScale scale = keyspace::CountsAccesses(options.eviction_policy())
+                                             ? options.frequency_scale()
+                                             : keyspace::FrequencyScale{.decay_minutes = 0};
+  const uint32_t last_s = now_s - std::min(own.IdleSeconds(now_s), other.IdleSeconds(now_s));
+  return keyspace::Access(last_s,
+                          std::max(own.Frequency(last_s, scale), other.Frequency(last_s, scale)));
+}
+
 }  // namespace
 
 std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
@@ -53,6 +67,8 @@ std::optional<Step> PeerLookups::LookUp(Batch& batch, Request& request) {
     }
     case Special::kTracking:
       return LookUpTarget(batch, request);
+    case Special::kAccessTime:
+      return LookUpAccesses(batch, request);
     default:
       return std::nullopt;
   }
@@ -120,6 +136,48 @@ Event PeerLookups::AskForTarget(Batch& batch, Request& request, uint64_t id) {
                         outcome->NameSilent() + ", which did not answer");
   };
   return BeginRound(batch, request, round.ended, finish);
+}
+
+std::optional<Step> PeerLookups::LookUpAccesses(Batch& batch, Request& request) {
+  if (!server_.keyspace->SharesAccessTimes()) return std::nullopt;
+  if (const std::optional<Step> step = admission_.AdmitRead(batch, request)) return step;
+  return batch.Await([this, &batch, &request] {
+    const peers::Round<KeyAccesses> round =
+        peers_.CallAll(kFindAccesses, std::string(batch.ArgsOf(request)[2]));
+    return BeginRound(batch, request, round.ended,
+                      [this, &batch, &request, outcome = round.outcome] {
+                        return AdoptAccesses(batch, request, *outcome);
+                      });
+  });
+}
+
+// Records the other members' accesses in this node's key, where the handler then finds them.
+std::optional<Step> PeerLookups::AdoptAccesses(Batch& batch, Request& request,
+                                               const peers::Outcome<KeyAccesses>& outcome) {
+  if (!outcome.silent.empty()) {
+    return batch.Reject("TRYAGAIN " + outcome.NameSilent() +
+                        " did not answer, and may have served reads of this key");
+  }
+  const std::string_view key = batch.ArgsOf(request)[2];
+  keyspace::StripeSet stripes;
+  stripes.AddKey(key);
+  for (const auto& [node, reply] : outcome.replies) {
+    if (reply.locked) {
+      request.looked_up = false;
+      return batch.RetryAfter(1ms);
+    }
+    for (const KeyAccesses::InDatabase& found : reply.found) {
+      if (std::cmp_greater_equal(found.db, keyspace_.databases())) continue;
+      server_.keyspace->Read(static_cast<int>(found.db), stripes, [&](keyspace::Db& db) {
+        const keyspace::Object* const object = db.FindNoTouch(key);
+        if (object == nullptr) return;
+        object->NoteAccess(CombineAccesses(object->access(), keyspace::Access::FromBits(found.bits),
+                                           static_cast<uint32_t>(db.display_ms() / 1000),
+                                           keyspace_.options()));
+      });
+    }
+  }
+  return std::nullopt;
 }
 
 }  // namespace kiwi::request

@@ -6,7 +6,7 @@
 //   handler. Its reply is deferred, and BatchRunner::Complete waits for the answers. This also
 //   works inside EXEC, which cannot wait.
 // - A command that names a script or a client that this node does not know waits for a lookup
-//   before it runs or is queued (PeerLookups).
+//   before it runs or is queued (PeerLookups). So does OBJECT IDLETIME or FREQ.
 #pragma once
 
 #include <cstdint>
@@ -18,6 +18,8 @@
 
 #include "clients/connection/client_registry.h"
 #include "clients/peers/peer_calls.h"
+#include "commands/core/server_view.h"
+#include "keyspace/keyspace.h"
 #include "keyspace/scripts.h"
 #include "request/batch.h"
 
@@ -52,6 +54,18 @@ struct FoundScripts {
   std::string scripts;       // As by ScriptStore::Encode.
   static auto Fields(auto& r) { return std::tie(r.as_of, r.scripts); }
 };
+// How a node's clients have used a key, in each database that has it. A transaction may select
+// another database before it asks for the key.
+struct KeyAccesses {
+  struct InDatabase {
+    uint32_t db = 0;
+    uint32_t bits = 0;  // As by keyspace::Access.
+    static auto Fields(auto& r) { return std::tie(r.db, r.bits); }
+  };
+  bool locked = false;  // A write holds the key's stripe, so the caller must ask again.
+  std::vector<InDatabase> found = {};
+  static auto Fields(auto& r) { return std::tie(r.locked, r.found); }
+};
 
 using CommandWords = std::vector<std::string_view>;
 inline constexpr rpc::Method<CommandWords, ClientLines> kListClients{"clients.list", 1s};
@@ -63,15 +77,23 @@ inline constexpr rpc::Method<PauseClients> kPauseClients{"clients.pause", 1s};
 inline constexpr rpc::Method<uint64_t, ClientCount> kFindRedirectTarget{"clients.find", 500ms};
 inline constexpr rpc::Method<std::vector<std::string>, FoundScripts> kFindScripts{"scripts.find",
                                                                                   500ms};
+inline constexpr rpc::Method<std::string, KeyAccesses> kFindAccesses{"keys.accesses", 1s};
 
-// Asks the other members for the scripts of EVALSHA and SCRIPT EXISTS, and for the target of CLIENT
-// TRACKING REDIRECT. Thread-safe, but a batch may be passed in only by the thread that owns it.
+// Asks the other members for the scripts of EVALSHA and SCRIPT EXISTS, for the target of CLIENT
+// TRACKING REDIRECT, and for their accesses to the key of OBJECT IDLETIME or FREQ. Thread-safe, but
+// a batch may be passed in only by the thread that owns it.
 class PeerLookups {
  public:
   // The collaborators must outlive every call.
-  PeerLookups(peers::PeerCalls* peers, keyspace::ScriptStore* scripts,
-              const connection::ClientRegistry* clients, Admission* admission)
-      : peers_(*peers), scripts_(*scripts), clients_(*clients), admission_(*admission) {}
+  PeerLookups(peers::PeerCalls* peers, keyspace::Keyspace* keyspace,
+              const connection::ClientRegistry* clients, Admission* admission,
+              const commands::ServerView* server)
+      : peers_(*peers),
+        keyspace_(*keyspace),
+        scripts_(keyspace->scripts()),
+        clients_(*clients),
+        admission_(*admission),
+        server_(*server) {}
 
   // Returns nullopt if the admitted request can run or be queued now.
   std::optional<Step> Await(Batch& batch, Request& request) {
@@ -79,13 +101,16 @@ class PeerLookups {
     const commands::Special kind = request.command->spec->special;
     const bool names =
         kind == kEvalSha || kind == kScriptShas || kind == kOnce || kind == kTracking;
-    return names && peers_.any() ? LookUp(batch, request) : std::nullopt;
+    return (names && peers_.any()) || kind == kAccessTime ? LookUp(batch, request) : std::nullopt;
   }
 
  private:
   std::optional<Step> LookUp(Batch& batch, Request& request);
   std::optional<Step> LookUpScripts(Batch& batch, Request& request, commands::Args shas);
   std::optional<Step> LookUpTarget(Batch& batch, Request& request);
+  std::optional<Step> LookUpAccesses(Batch& batch, Request& request);
+  std::optional<Step> AdoptAccesses(Batch& batch, Request& request,
+                                    const peers::Outcome<KeyAccesses>& outcome);
   Event AskForScripts(Batch& batch, Request& request, const std::vector<std::string>& missing);
   Event AskForTarget(Batch& batch, Request& request, uint64_t id);
   // Returns `ended` as the event. Before the request runs again, `finish` uses the replies.
@@ -93,9 +118,11 @@ class PeerLookups {
                           std::function<std::optional<Step>()> finish);
 
   peers::PeerCalls& peers_;
+  const keyspace::Keyspace& keyspace_;
   keyspace::ScriptStore& scripts_;
   const connection::ClientRegistry& clients_;
   Admission& admission_;
+  const commands::ServerView& server_;
 };
 
 }  // namespace kiwi::request

@@ -135,6 +135,9 @@ class KeyspaceAccess final : public commands::KeyspaceView {
   std::string Write(int db, std::span<const std::string_view> args) override;
   Status CatchUp() override;
   uint64_t AppliedIndex() override { return node_.applied_index(); }
+  bool SharesAccessTimes() override {
+    return !node_.alone() && node_.feature_level() >= keyspace::kLevelOfVersion14;
+  }
 
  private:
   keyspace::Keyspace& keyspace_;

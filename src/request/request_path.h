@@ -72,7 +72,7 @@ struct RequestPath {
         scripts(&keyspace, &node, &pubsub, &admission, &memory, &reads, &recorder),
         transactions(&keyspace, &node, &admission, &memory, &reads, &scripts, &recorder,
                      in.settings_write_of),
-        lookups(&peers, &keyspace.scripts(), in.clients, &admission),
+        lookups(&peers, &keyspace, in.clients, &admission, &server),
         parked(&node.runtime(), &dispatcher),
         blocking(&keyspace, &blocked, &node, &dispatcher, &reads, &recorder) {}
 

@@ -269,6 +269,7 @@ enum class Special : uint8_t {
   kMigrate,      // Runs on the client's node, and proposes its own writes.
   kOnce,         // Wraps another command, whose rules apply too (once_call.h).
   kTouch,        // Notes an access to its keys, even with CLIENT NO-TOUCH.
+  kAccessTime,   // Reports how a key has been used, for which the other members are asked.
   kTime,         // In a script, returns the time of the log entry.
   kAuth,         // Always carries a password.
   kHello,        // May carry a password.

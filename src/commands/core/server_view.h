@@ -92,6 +92,8 @@ class KeyspaceView {
   virtual Status CatchUp() = 0;
   // Returns the index of the last log entry that is visible to reads.
   virtual uint64_t AppliedIndex() = 0;
+  // Returns true if other members answer reads too, and can say when they last read a key.
+  virtual bool SharesAccessTimes() = 0;
 };
 
 // A change to the ACL users, functions or settings of a sharded cluster (commands/shared_state.h).

@@ -20,6 +20,7 @@
 #include "commands/core/handler_call.h"
 #include "commands/core/pubsub_view.h"
 #include "commands/core/renames.h"
+#include "commands/core/server_view.h"
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
 #include "keyspace/defrag_cursor.h"
@@ -141,6 +142,11 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   if (admission.cluster_mode) {
     if (const std::string_view error = CheckClusterMode(command, args); !error.empty())
       return std::string(error);
+  }
+  if (!options_.may_write && command.Is(Special::kAccessTime) && ctx_.server != nullptr &&
+      ctx_.server->keyspace->SharesAccessTimes()) {
+    return "ERR A script cannot ask the other nodes when they last read a key. Send this command "
+           "outside of the script";
   }
   if (!options_.may_write || command.Is(Special::kPublish)) return {};
   if (SleepsForTest(command, args) || AsksForVersion(command, args)) return {};

@@ -208,7 +208,9 @@ def test_a_full_cache_tells_the_other_nodes_about_reads(start_cluster):
 
     def only_the_key_in_use_is_fresh():
         reader.command("STRLEN", 0)
-        return leader.command("OBJECT", "IDLETIME", 0) + 2 <= leader.command("OBJECT", "IDLETIME", 1)
+        # OBJECT IDLETIME would ask the reader's node.
+        used, unused = (int(leader.command("DEBUG", "OBJECT", key).rpartition("idle:")[2]) for key in (0, 1))
+        return used + 2 <= unused
     wait_until("the leader has heard of the reads", only_the_key_in_use_is_fresh)
 
 

@@ -161,7 +161,8 @@ def test_an_expired_key_is_not_served_while_the_log_fails(start_node, known):
         ok(client.command("SET", "lasting", "v", "EX", 1000))
         client.pipeline([("HSET", "doc", "n", 1), ("HSET", "hash", "field", 1, "other", 2)])
         assert client.command("FT.SEARCH", "docs", "*")[0] == 1
-        client.pipeline([("MULTI",), ("PEXPIRE", "doc", 2000), ("HPEXPIRE", "hash", 2000, "FIELDS", 1, "field"), ("EXEC",)])
+        client.pipeline([("MULTI",), ("PEXPIRE", "doc", 2000), ("HPEXPIRE", "hash", 2000, "FIELDS", 1, "field"),
+                         ("EXEC",)])
         deadline = make(client, 2000, "k")
         ok(client.command("FAULT.DISK", "fail-all-syncs", "1"))
         while known and not isinstance(client.command("SET", "x", "y"), RespError):

@@ -143,6 +143,7 @@ class FakeKeyspace final : public KeyspaceView {
   }
   Status CatchUp() override { return catch_up; }
   uint64_t AppliedIndex() override { return log_index_; }
+  bool SharesAccessTimes() override { return false; }
 
   std::vector<std::vector<std::string>> written;
   Status catch_up;
