@@ -28,4 +28,4 @@ def test_the_chart_and_the_changelog_have_the_version_of_the_programs():
 @pytest.mark.static
 def test_each_release_has_golden_files():
     released = re.findall(r"^## (\S+)$", (ROOT / "CHANGELOG.md").read_text(), re.M)
-    assert {folder.name for folder in (ROOT / "tests/golden").iterdir()} == {*released[:released.index("0.10.0") + 1]}
+    assert {folder.name for folder in (ROOT / "tests/golden").iterdir()} == set(released)

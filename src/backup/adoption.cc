@@ -16,6 +16,7 @@
 #include "datadir/data_dir.h"
 #include "datadir/identity.h"
 #include "keyspace/metadata.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/state_kinds.h"
 #include "keyspace/watch.h"
 #include "raft/node/entry_codec.h"
@@ -54,6 +55,12 @@ bool IsHousekeeping(const raft::Entry& entry) {
   return reader.status().ok();
 }
 
+bool IsOlderThanVersion12(const raft::Membership& membership) {
+  return std::ranges::any_of(membership.members, [](const raft::Member& member) {
+    return member.feature_level != 0 && member.feature_level < keyspace::kLevelOfVersion12;
+  });
+}
+
 // Returns true for a cluster of one node that began empty, and whose checkpoint and log prove that
 // no client has stored anything. One that began before 0.12 has no such proof. The engine must not
 // have started.
@@ -62,7 +69,7 @@ bool HasNeverHeldData(request::Engine& engine) {
   const datadir::Identity own = disk.identity();
   if (!disk.log_on_disk() || disk.loss_marked() || own.fenced_by != 0 || !own.token ||
       own.token->donor != raft::kNoNode || disk.remembered_membership().members.size() != 1 ||
-      own.token->membership.FeatureLevel() < raft::kBaseFeatureLevel) {
+      IsOlderThanVersion12(own.token->membership)) {
     return false;
   }
   keyspace::Keyspace& data = engine.keyspace();
@@ -137,6 +144,8 @@ Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
                         request::Engine::Open(options, clock_));
   const raft::Membership members = engine->disk().remembered_membership();
   FileLedger ledger(config_, options.dir, members.cluster_id);
+  if (engine->disk().log_on_disk() && IsOlderThanVersion12(members))
+    (void)ledger.RecordFilesOfVersion11();  // After a failure, they are reported as foreign.
   if (const std::optional<SourceFile> source = Choose(ledger);
       source && single && HasNeverHeldData(*engine)) {
     engine.reset();

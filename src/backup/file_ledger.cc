@@ -224,6 +224,28 @@ Status FileLedger::RecordAdoption(const std::string& path) {
   return Write(contents);
 }
 
+Status FileLedger::RecordFilesOfVersion11() {
+  MutexLock lock(mu_);
+  Contents contents = Read();
+  const std::string before = kLedgerFormat.Pack(contents);
+  const std::vector<SourceFile> sources = Sources();
+  const auto marked = std::ranges::find_if(sources, HasAdoptionMark, &SourceFile::path);
+  if (marked != sources.end() && contents.adopted.empty())
+    contents.adopted = StampsFrom(sources, marked->path);
+  if (ClusterOfRdbFile(rdb_path_) == cluster_id_) {
+    // Every save sets a time in whole seconds.
+    const FileStamp found = FileStamp::Of(rdb_path_);
+    if (found.modified_ns == 0 &&
+        (contents.saved.empty() || found.modified_s >= contents.saved.front().modified_s)) {
+      contents.saved = {found};
+    } else if (contents.saved.empty() && Classify(rdb_path_, contents) != FileOrigin::kAdopted) {
+      // The file is a copy, perhaps with its whole folder. Keep it, but raise no condition.
+      contents.adopted.push_back(found);
+    }
+  }
+  return kLedgerFormat.Pack(contents) == before ? Status() : Write(contents);
+}
+
 // The ledger names each file before it appears, so a crash neither hides a foreign file nor makes
 // the node's own file a foreign one.
 Status FileLedger::CommitSave(storage::NewFile* file) {

@@ -52,6 +52,8 @@ class FileLedger {
 
   // Records that the node's data come from `path`, which is one of Sources().
   Status RecordAdoption(const std::string& path) KIWI_EXCLUDES(mu_);
+  // Records the files that version 0.11, which keeps no ledger, has saved or adopted.
+  Status RecordFilesOfVersion11() KIWI_EXCLUDES(mu_);
   // Commits `file` as the RDB file. First renames a file of that name which this node has not saved
   // last, because it may be the only copy of its data.
   Status CommitSave(storage::NewFile* file) KIWI_EXCLUDES(mu_);

@@ -12,12 +12,7 @@ namespace kiwi::backup {
 namespace {
 
 constexpr datadir::SmallFileFormat kFrameFormat = {
-    .name = "archive frame",
-    .magic = "KIWI-LOG",
-    .version = 2,
-    .migration =
-        "An older version of Kiwi wrote it. Archive a node with the tools of its own "
-        "version, or move its data (docs/guides/upgrade.md)"};
+    .name = "archive frame", .magic = "KIWI-LOG", .version = 2};
 
 storage::Binding FrameBinding(uint64_t generation) {
   return {storage::FileRole::kArchiveFrame, generation};

@@ -15,13 +15,7 @@ namespace kiwi::backup {
 namespace {
 
 constexpr datadir::SmallFileFormat kManifestFormat = {
-    .name = "archive manifest",
-    .magic = "KIWI-ARCHIVE",
-    .version = 2,
-    .migration =
-        "An older version of Kiwi wrote this archive, and only that version can replay it. Restore "
-        "it with that version, run its kiwi-ctl backup FILE, and restore that file with this "
-        "version. Archive into a new location (docs/guides/upgrade.md)"};
+    .name = "archive manifest", .magic = "KIWI-ARCHIVE", .version = 2};
 constexpr std::string_view kBackupPrefix = "backup-";
 constexpr std::string_view kLogPrefix = "log-";
 constexpr char kManifestName[] = "manifest";

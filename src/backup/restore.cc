@@ -16,6 +16,7 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
 #include "keyspace/metadata.h"
+#include "keyspace/modified_cells.h"
 #include "keyspace/rdb/values/encoder.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/tier/spiller.h"
@@ -23,6 +24,7 @@
 #include "raft/core/confchange.h"
 #include "raft/core/storage.h"
 #include "request/applier.h"
+#include "request/old_records.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -128,7 +130,7 @@ class Replayer {
       if (commands) RunClockTo(commands->envelope.time.now_ms);
       return {};
     }
-    if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands ? commands->records : ""));
+    if (last) KIWI_RETURN_IF_ERROR(SkipFromTarget(commands.value_or(Commands())));
     if (commands && target_.unix_ms && UnixMs(commands->envelope.time) >= *target_.unix_ms) {
       // The replicated clock starts with the cluster's first write. If it is still unset, the
       // backup predates all writes, and has no timestamp to compare with the target.
@@ -147,8 +149,11 @@ class Replayer {
   // Advances the restored clock to the target, because keys keep aging after the last write.
   void RunClockTo(int64_t now_ms) { host_.clock.now_ms = std::max(host_.clock.now_ms, now_ms); }
 
-  Status SkipFromTarget(std::string_view records) {
-    const uint64_t count = request::CountRecords(records);
+  Status SkipFromTarget(const Commands& commands) {
+    std::string buffer;
+    const uint64_t level = keyspace::LevelOfEntry(keyspace_, commands.envelope.feature_level);
+    const uint64_t count =
+        request::CountRecords(request::TranslateRecords(commands.records, level, &buffer));
     const raft::RecordPosition position = *target_.position;
     if (position.record >= count) {
       return {StatusCode::kInvalidArgument,

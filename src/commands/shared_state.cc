@@ -21,6 +21,7 @@
 #include "commands/types/effects.h"
 #include "keyspace/event_rules.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
@@ -427,6 +428,14 @@ void ChangeEventRules(Context& ctx) {
     return other.db == rule->db && other.stream == rule->stream;
   });
   if (others.size() >= kRulesMax) return ctx.reply.Error("ERR there may be at most 16 rules");
+  if (const auto limit = static_cast<uint64_t>(ctx.keyspace.options().maxmemory);
+      limit != 0 && Follows(ctx.db, keyspace::old::kCappedEvents)) {
+    uint64_t bytes = 0;
+    others.push_back(*rule);
+    for (const keyspace::EventRule& each : others)
+      bytes += each.length_max * (128 + (each.values ? 2 : 1) * keyspace::EventRule::kTextBytesMax);
+    if (bytes > limit / 4) return ctx.reply.Error("ERR the streams could exceed maxmemory");
+  }
   // The cluster may have become a shard since the client's node checked the rule.
   if (ctx.keyspace.slots().sharded() && !rule->StaysInSlot()) return ctx.reply.Error(kSyntaxError);
   if (std::cmp_greater_equal(rule->db, ctx.keyspace.databases()))

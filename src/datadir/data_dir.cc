@@ -31,11 +31,14 @@
 namespace kiwi::datadir {
 namespace {
 
-// Also returns true for an entry that does not decode, so that its reader reports the error.
+// Also returns true for an entry that does not decode, so that its reader reports the error, and
+// for one that may need a translation (request/old_records.h).
 bool MayChangeUsersOrShard(const raft::Entry& entry) {
   std::string_view in = entry.bytes();
   if (entry.type != raft::EntryType::kNormal || in.empty()) return false;
-  if (raft::Envelope envelope; !raft::ReadEnvelope(&in, &envelope).ok()) return true;
+  raft::Envelope envelope;
+  if (!raft::ReadEnvelope(&in, &envelope).ok() || envelope.feature_level < raft::kBaseFeatureLevel)
+    return true;
   raft::RecordReader reader;
   while (reader.Next(&in)) {
     if (reader.kind() != raft::RecordKind::kCommand) continue;
@@ -382,7 +385,6 @@ Status DataDir::OpenLog(const DataDirOptions& options) {
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
-  KIWI_RETURN_IF_ERROR(raft::CheckNotOutdated(initial_.membership.FeatureLevel()));
   if (initial_.disk_id == 0 && label_.phase != DataLabel::Phase::kComplete) {
     initial_.disk_id = label_.disk_id;
     raft::LogBatch batch;

@@ -18,9 +18,8 @@ namespace {
 
 using Phase = DataLabel::Phase;
 
-// The label's version stands for the whole directory, including the meaning of its log.
-constexpr SmallFileFormat kLabelFormat{
-    .name = "data label", .magic = "KIWI-DATA", .version = 2, .migration = kDataDirMigration};
+// The label's version stands for the whole directory.
+constexpr SmallFileFormat kLabelFormat{.name = "data label", .magic = "KIWI-DATA", .version = 2};
 
 Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 

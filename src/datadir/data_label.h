@@ -39,11 +39,6 @@ inline constexpr char kDataLabelFileName[] = "data-label";
 // Holds the last skipped poison record.
 inline constexpr char kPoisonRecordFileName[] = "poison-record";
 
-inline constexpr std::string_view kDataDirMigration =
-    "An older version of Kiwi wrote this data directory, and its data are unchanged. To move "
-    "them, start that version, run its kiwi-ctl backup FILE, and start this version with an empty "
-    "directory and --restore-from FILE (docs/guides/upgrade.md)";
-
 struct DataLabel {
   enum class Phase : uint8_t {
     kBeginning = 1,  // The log and state are being created. Nothing is acknowledged yet.
@@ -82,7 +77,7 @@ struct DataPlace {
 
 // Locks the data directory for this server, creating the directory if it is missing. Returns kBusy
 // if another server is using it, and kSerialization, without writing anything, if its label has
-// another format version.
+// a newer format version.
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir);
 
 // Returns nullopt if there is no label. A kCorruption error names the file.

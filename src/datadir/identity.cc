@@ -22,8 +22,7 @@ namespace kiwi::datadir {
 
 namespace {
 
-constexpr SmallFileFormat kIdentityFormat{
-    .name = "identity", .magic = "KIWI-ID", .version = 2, .migration = kDataDirMigration};
+constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID", .version = 2};
 
 using Commands = decltype(identity::JoinToken::commands);
 

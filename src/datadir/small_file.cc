@@ -59,10 +59,9 @@ Result<std::string_view> SmallFileFormat::Unwrap(std::string_view bytes) const {
   bytes.remove_prefix(magic.size());
   uint8_t found = 0;
   if (!GetFixed(&bytes, &found)) return Damaged();
-  if (found == version) return bytes;
-  std::string why = fmt::format("{} of format {}; this build reads {}", name, found, version);
-  if (found < version && !migration.empty()) why += fmt::format(". {}", migration);
-  return Status(StatusCode::kSerialization, std::move(why));
+  if (found != 0 && found <= version) return bytes;
+  return Status(StatusCode::kSerialization,
+                fmt::format("{} of format {}; this build reads {}", name, found, version));
 }
 
 Result<Contents> ReadSmallFile(const std::string& path) {

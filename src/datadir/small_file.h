@@ -34,13 +34,11 @@ Result<bool> RestoreMirrored(const std::string& path);
 struct SmallFileFormat {
   std::string_view name;  // Names the file in error messages.
   std::string_view magic;
-  uint8_t version = 1;
-  // The steps that move the data of an older format version, for the error message.
-  std::string_view migration = {};
+  uint8_t version = 1;  // The version that is written. All earlier ones have the same body.
 
   std::string Wrap(std::string_view body) const;
   // Returns the body, which points into `bytes`. Returns kCorruption if the bytes are damaged, and
-  // kSerialization if they have another format version.
+  // kSerialization if they have a newer format version.
   Result<std::string_view> Unwrap(std::string_view bytes) const;
   Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
 

@@ -136,6 +136,7 @@ class CheckpointWriter final : public ObjectSaver {
   Metadata::Frozen metadata_;
   ScriptStore::State scripts_;
   RecentChanges recent_changes_;
+  std::string cells_;            // Encoded; empty if the keyspace has none.
   ColdStore* pinned_ = nullptr;  // null without tiering
 
   // Only the thread in Run uses these.
@@ -204,7 +205,10 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
       keys += stripe->count();
       meta_.has_expiring_fields |= stripe->expiring_hashes() != 0;
     }
-    meta_.databases.push_back({.keys = keys, .swapped_at = impl_.swapped_at[i]});
+    meta_.databases.push_back(
+        {.keys = keys,
+         .flushed_at = impl_.cells ? impl_.cells->flushed_at(static_cast<int>(i)) : 0,
+         .swapped_at = impl_.swapped_at[i]});
   }
   metadata_ = impl_.metadata.Freeze();
   scripts_ = impl_.scripts.Capture();
@@ -215,6 +219,7 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
                       .image = std::move(upload.bytes)});
   }
   recent_changes_ = impl_.recent_changes;
+  cells_ = impl_.cells ? impl_.cells->Encode() : std::string();
   if (Tier* const tier = Tier::Get()) {
     pinned_ = &tier->store();
     pinned_->Pin();
@@ -335,6 +340,7 @@ Status CheckpointWriter::Write() {
     out_ = std::make_unique<BlockWriter>(std::move(file), meta_.id);
     KIWI_RETURN_IF_ERROR(Append(BlockKind::kMeta, EncodeMeta(meta_)));
     KIWI_RETURN_IF_ERROR(Append(BlockKind::kChanges, recent_changes_.Encode()));
+    if (!cells_.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kCells, cells_));
     if (!metadata_.empty()) {
       KIWI_RETURN_IF_ERROR(Append(BlockKind::kMetadata, Metadata::Encode(metadata_)));
     }

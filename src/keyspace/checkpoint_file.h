@@ -29,9 +29,9 @@ inline constexpr uint8_t kCheckpointFormatVersion = 2;
 struct StoredMeta {
   struct StoredDatabase {
     uint64_t keys = 0;
-    uint64_t unused = 0;      // Only the backups of 0.10 set it.
+    uint64_t flushed_at = 0;  // See ModifiedCells.
     uint64_t swapped_at = 0;  // The log index of the last large SWAPDB.
-    static auto Fields(auto& d) { return std::tie(d.keys, d.unused, d.swapped_at); }
+    static auto Fields(auto& d) { return std::tie(d.keys, d.flushed_at, d.swapped_at); }
   };
 
   uint64_t id = 0;  // random; shared by all copies of the checkpoint
@@ -108,7 +108,7 @@ inline constexpr char kUnfinishedName[] = "checkpoint.new";
 
 enum class BlockKind : uint8_t {
   kMeta = 'M',        // exactly one; the first block
-  kCells = 'C',       // only in the backups of 0.10, and skipped
+  kCells = 'C',       // ModifiedCells (modified_cells.h)
   kChanges = 'W',     // RecentChanges (watch.h)
   kMetadata = 'R',    // metadata.h
   kPages = 'P',       // see AppendPage

@@ -77,7 +77,7 @@ Status CheckpointLoader::LoadKeys(const CheckpointFile::Run& run) {
 }
 
 Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
-  if (run.kind == BlockKind::kCells) return {};
+  if (run.kind == BlockKind::kCells) return LoadCells(run);
   if (run.kind == BlockKind::kChanges) return LoadChanges(run);
   if (run.kind == BlockKind::kScripts) return LoadScripts(run);
   if (run.kind == BlockKind::kUpload) return LoadUpload(run);
@@ -122,6 +122,14 @@ Status CheckpointLoader::LoadInParts(FunctionRef<Status()> visit) {
 }
 
 // --- pages ---
+
+Status CheckpointLoader::LoadCells(const CheckpointFile::Run& run) {
+  KIWI_ASSIGN_OR_RETURN(const std::string cells, file_.ReadAll(run));
+  impl_.cells = std::make_unique<ModifiedCells>();
+  for (int db = 0; const StoredMeta::StoredDatabase& stored : file_.meta().databases)
+    impl_.cells->flushed_at(db++) = stored.flushed_at;
+  return impl_.cells->Decode(cells) ? Status() : Corrupt("malformed cells");
+}
 
 Status CheckpointLoader::LoadChanges(const CheckpointFile::Run& run) {
   KIWI_ASSIGN_OR_RETURN(const std::string changes, file_.ReadAll(run));

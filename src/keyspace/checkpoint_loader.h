@@ -50,6 +50,7 @@ class CheckpointLoader {
   // Loads a run of blocks that holds something other than keys: the recent changes, scripts, an
   // upload or metadata items (metadata.h).
   Status LoadOther(const CheckpointFile::Run& run);
+  Status LoadCells(const CheckpointFile::Run& run);
   Status LoadChanges(const CheckpointFile::Run& run);
   Status LoadScripts(const CheckpointFile::Run& run);
   Status LoadPages(const CheckpointFile::Run& run);

@@ -12,6 +12,7 @@
 #include "keyspace/edit.h"
 #include "keyspace/impl.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/field_expiries.h"
 
 namespace kiwi::keyspace {
@@ -271,6 +272,7 @@ void Db::NoteAllExpired() const {
 void Db::Clear() {
   Keyspace::Impl& impl = keyspace_.impl();
   impl.stripe(0).CountChanges(size());
+  if (impl.cells) impl.cells->NoteContents(index_, *this, &impl.cells->flushed_at(index_));
   std::shared_ptr<Database>& place = impl.databases[static_cast<size_t>(index_)];
   for (size_t i = 0; i < place->stripes.size(); ++i) {
     if (place->stripes[i] == nullptr) continue;
@@ -298,7 +300,12 @@ void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
   });
   // Record each key as changed if that is quick. Otherwise any key of both databases may have been.
   const Db both[] = {{*this, a, access}, {*this, b, access}};
-  if (both[0].size() + both[1].size() > kMaxStepsAtOnce) {
+  if (impl_->cells != nullptr) {
+    for (const Db& source : both) {
+      for (const int db : {a, b})
+        impl_->cells->NoteContents(db, source, &impl_->swapped_at[static_cast<size_t>(db)]);
+    }
+  } else if (both[0].size() + both[1].size() > kMaxStepsAtOnce) {
     for (const int db : {a, b}) impl_->swapped_at[static_cast<size_t>(db)] = access.log_index;
   } else {
     for (const Db& source : both) {
@@ -370,10 +377,11 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   const auto full = [&] { return visited >= count || passed >= kScanPassMax; };
   uint64_t last = 0;  // cursor position of the key that completed this call's batch
   uint64_t next = 0;
-  if (only_slot && CursorSlot(cursor) < *only_slot) cursor = MakeCursor(*only_slot, 0);
+  const int bits = Follows(access_, old::kLongCursors) ? 39 : kCursorHashBits;
+  if (only_slot && CursorSlot(cursor, bits) < *only_slot) cursor = MakeCursor(*only_slot, 0, bits);
   const uint32_t end = only_slot ? *only_slot + 1U : kSlotCount;
-  uint64_t from = CursorHash(cursor);
-  for (uint32_t slot = CursorSlot(cursor); slot < end && next == 0; ++slot, from = 0) {
+  uint64_t from = CursorHash(cursor, bits);
+  for (uint32_t slot = CursorSlot(cursor, bits); slot < end && next == 0; ++slot, from = 0) {
     const DbStripe* stripe = database.stripes[slot / kSlotsPerStripe].get();
     if (stripe == nullptr || stripe->count() == 0) {
       slot |= kSlotsPerStripe - 1;  // skip to the stripe's last slot
@@ -381,7 +389,9 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     }
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
-      const auto position = [&] { return MakeCursor(slot, object.KeyHash(keyspace_.hash_seed())); };
+      const auto position = [&] {
+        return MakeCursor(slot, object.KeyHash(keyspace_.hash_seed()), bits);
+      };
       // Never stop between keys that have the same cursor position. The next call could not resume
       // in the middle of them, so this call must visit them all.
       if (full() && position() != last) {

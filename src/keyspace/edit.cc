@@ -116,6 +116,8 @@ void Edit::RaiseChange() {
   if (watched_ || created_) {
     impl_.recent_changes.Add(KeyFingerprint(db_index_, hash_), log_index_);
     impl_.watches.Touch(db_index_, key_, hash_);
+    if (impl_.cells != nullptr) [[unlikely]]
+      impl_.cells->Note(db_index_, slot_, hash_, log_index_);
   }
   const KeyChange change{.db = db_index_,
                          .key = key_,

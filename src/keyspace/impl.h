@@ -18,6 +18,7 @@
 #include "keyspace/keyspace.h"
 #include "keyspace/lazy_free.h"
 #include "keyspace/metadata.h"
+#include "keyspace/modified_cells.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
 #include "keyspace/watch.h"
@@ -106,6 +107,7 @@ struct Keyspace::Impl {
   WriteChecksum checksum;
   WatchTable watches;
   RecentChanges recent_changes;
+  std::unique_ptr<ModifiedCells> cells;  // Null unless the last entry is of version 0.9 or 0.10.
 
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
@@ -124,13 +126,15 @@ constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }
 inline constexpr int kCursorHashBits = 32;
 static_assert((uint64_t{kSlotCount} << kCursorHashBits) <= 100'000'000'000'000);
 
-constexpr uint64_t MakeCursor(uint64_t slot, uint64_t hash) {
-  return slot << kCursorHashBits | hash >> (64 - kCursorHashBits);
+constexpr uint64_t MakeCursor(uint64_t slot, uint64_t hash, int bits = kCursorHashBits) {
+  return slot << bits | hash >> (64 - bits);
 }
 // Returns at least kSlotCount for a cursor that is past the last key, or invalid.
-constexpr uint32_t CursorSlot(uint64_t cursor) {
-  return static_cast<uint32_t>(cursor >> kCursorHashBits);
+constexpr uint32_t CursorSlot(uint64_t cursor, int bits = kCursorHashBits) {
+  return static_cast<uint32_t>(cursor >> bits);
 }
-constexpr uint64_t CursorHash(uint64_t cursor) { return cursor << (64 - kCursorHashBits); }
+constexpr uint64_t CursorHash(uint64_t cursor, int bits = kCursorHashBits) {
+  return cursor << (64 - bits);
+}
 
 }  // namespace kiwi::keyspace

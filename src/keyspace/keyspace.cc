@@ -233,6 +233,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
     impl_->stripes[stripe].cold_bytes.store(from.stripes[stripe].cold_bytes.load());
   }
   impl_->recent_changes = std::move(from.recent_changes);
+  impl_->cells = std::move(from.cells);
   impl_->watches.TouchIf([](int, std::string_view) { return true; });
   if (auto* const watch = impl_->slot_watch.listener()) watch->OnKeysReplaced();
   impl_->metadata.TakeFrom(from.metadata);

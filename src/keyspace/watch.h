@@ -106,6 +106,11 @@ class RecentChanges {
     changes_[oldest_] = {fingerprint, log_index};
     oldest_ = (oldest_ + 1) % kCapacity;
   }
+  // Forgets all changes. The last one was at or before `log_index`.
+  void ForgetUpTo(uint64_t log_index) {
+    *this = {};
+    forgotten_.Set(log_index);
+  }
   bool empty() const { return changes_.empty() && Covers(0); }
   // Returns true if no change after the entry `since` is forgotten. Any thread may call this.
   bool Covers(uint64_t since) const { return forgotten_.get() <= since; }

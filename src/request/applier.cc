@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <list>
 #include <optional>
 #include <thread>
 #include <utility>
@@ -24,17 +25,19 @@
 #include "keyspace/change.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/modified_cells.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
-#include "raft/core/confchange.h"
 #include "raft/core/message.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/read_lease.h"
 #include "request/command_kind.h"
 #include "request/internal_write.h"
 #include "request/lookahead.h"
+#include "request/old_records.h"
 #include "request/once.h"
 #include "request/thread_state.h"
 #include "request/transaction_steps.h"
@@ -50,7 +53,7 @@ using resp::ReplyWriter;
 
 namespace {
 
-static_assert(keyspace::kNewestFeatureLevel >= raft::kBaseFeatureLevel);
+static_assert(keyspace::kLevelOfVersion12 == raft::kBaseFeatureLevel);
 static_assert(keyspace::kLevelOfVersion13 == raft::kFlowFeatureLevel);
 static_assert(keyspace::kSlotsPerStripe == raft::ReadLease::kStripeSlots);
 
@@ -165,15 +168,14 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
   if (progress_.index != entry.index) {
-    if (envelope.feature_level < raft::kBaseFeatureLevel) [[unlikely]]
-      return raft::CheckNotOutdated(envelope.feature_level);
     if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
-    progress_ = {.index = entry.index,
-                 .access = {.now_ms = clock_.now_ms,
-                            .unix_offset_ms = clock_.unix_offset_ms,
-                            .log_index = entry.index,
-                            .feature_level = envelope.feature_level},
-                 .seed = envelope.seed};
+    progress_ = {
+        .index = entry.index,
+        .access = {.now_ms = clock_.now_ms,
+                   .unix_offset_ms = clock_.unix_offset_ms,
+                   .log_index = entry.index,
+                   .feature_level = keyspace::BeginEntryAt(*keyspace_, envelope.feature_level)},
+        .seed = envelope.seed};
     RefreshBans();
     if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
       WritePlantedKey();
@@ -181,7 +183,8 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   }
   if (local.empty()) ReturnFreedMemory();
   watch_.BeginEntry(entry);
-  const Status status = ApplyRecords(records, local);
+  const Status status =
+      ApplyRecords(TranslateRecords(records, access().feature_level, &translated_), local);
   watch_.EndEntry();
   if (status.code() != StatusCode::kBusy) {
     progress_.index = 0;
@@ -201,6 +204,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
 void Applier::FetchAhead(FunctionRef<const raft::Entry*()> next) {
   constexpr size_t kRecordsMax = 4096;  // The first entry waits while they are decoded.
   if (tier_ == nullptr || tier_->store().live_rows() == 0) return;
+  std::list<std::string> translated;
   CallFetch fetch(keyspace_, MayBlock::kYes);
   size_t count = 0;
   const auto has_room = [&] { return count < kRecordsMax && !fetch.full(); };
@@ -211,6 +215,7 @@ void Applier::FetchAhead(FunctionRef<const raft::Entry*()> next) {
     raft::Envelope envelope;
     if (entry->type != raft::EntryType::kNormal || !raft::ReadEnvelope(&records, &envelope).ok())
       continue;
+    records = TranslateForInspection(records, envelope.feature_level, &translated.emplace_back());
     for (ahead_ = {}; has_room() && ahead_.Next(&records); ++count) fetch.AddRecord(ahead_);
   }
   fetch.Run();
@@ -458,6 +463,8 @@ raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record
   std::string_view in = entry.bytes();
   raft::Envelope envelope;
   if (!raft::ReadEnvelope(&in, &envelope).ok()) in = {};
+  std::string translated;
+  in = TranslateForInspection(in, envelope.feature_level, &translated);
   for (raft::RecordReader reader; reader.Next(&in);) {
     if (!IsNumbered(reader.kind()) || record-- != 0) continue;
     return {.command = commands::NameOfRecord(CallsOf(reader)),

@@ -284,6 +284,7 @@ class Applier final : public raft::StateMachine {
   UserDigest last_digest_;
   raft::RecordReader reader_;
   raft::RecordReader ahead_;  // For LookAhead and FetchAhead.
+  std::string translated_;    // The records of an old entry (old_records.h).
   std::string discarded_replies_;
   commands::DeferredReply unread_ = commands::DeferredReply::Unread();
 };

@@ -17,9 +17,10 @@
 #include "datadir/scrubber.h"
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint_file.h"
-#include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
+#include "request/old_records.h"
 #include "request/thread_state.h"
+#include "request/upgrade_check.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
@@ -55,25 +56,13 @@ void AdaptToLog(const datadir::DataDirOptions& options, bool on_disk, raft::Node
                  node->core.max_message_bytes, node->core.max_inflight_bytes);
 }
 
-// Checks the first entry with an envelope from `next` on. That suffices, because levels never fall.
-Status CheckReplayIsNotOutdated(const raft::LogReader& log, raft::LogIndex next) {
-  for (; next <= log.LastIndex(); ++next) {
-    const Result<std::vector<raft::Entry>> entries = log.Entries(next, next + 1, raft::kNoLimit);
-    if (!entries.ok()) break;  // The replay reports and repairs damage.
-    std::string_view in = entries->front().bytes();
-    raft::Envelope envelope;
-    if (entries->front().type == raft::EntryType::kNormal &&
-        raft::ReadEnvelope(&in, &envelope).ok())
-      return raft::CheckNotOutdated(envelope.feature_level);
-  }
-  return {};
-}
-
 Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata, bool* sharded) {
   std::string_view in = entry.bytes();
   if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
+  std::string translated;
+  in = TranslateForInspection(in, envelope.feature_level, &translated);
   raft::RecordReader reader;
   while (reader.Next(&in)) {
     // The guard of an ACL change checks only the client's user, never the slot state version, so
@@ -110,8 +99,8 @@ std::string EncodeUsers(keyspace::Keyspace& keyspace) {
 }  // namespace
 
 Result<std::unique_ptr<Engine>> Engine::Open(const datadir::DataDirOptions& options, Clock* clock) {
+  KIWI_RETURN_IF_ERROR(CheckUpgrade(options));
   KIWI_ASSIGN_OR_RETURN(auto disk, datadir::DataDir::Open(options, clock));
-  KIWI_RETURN_IF_ERROR(CheckReplayIsNotOutdated(disk->log(), disk->loaded_index() + 1));
   std::unique_ptr<Engine> engine(new Engine(std::move(disk), clock));
   datadir::LoadedState loaded = engine->disk_->TakeLoadedState();
   const bool found_damage = loaded.found_damage;

@@ -10,6 +10,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/expiry_args.h"
 #include "commands/core/handler_call.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
@@ -93,6 +94,8 @@ void EventAppender::Remember(size_t rule, const keyspace::Object* stream) {
   pending_[rule].unacknowledged = keyspace::EstimateUnacknowledged(*found);
 }
 
+bool EventAppender::keeps_unread() const { return !Follows(access_, keyspace::old::kCappedEvents); }
+
 // --- collecting ---
 
 void EventAppender::OnKeyChanged(const keyspace::KeyChange& change) {
@@ -117,7 +120,7 @@ void EventAppender::OnCommandDone(const keyspace::Cause& cause) {
   // NoteEarlyLosses would not notice that a longer stream has taken the place of a rule's own.
   const auto note_replaced = [this](size_t i) {
     const EventRule& rule = (*list_)[i];
-    if (!keyspace_.slots().serves(KeySlot(rule.stream))) return;
+    if (!keeps_unread() || !keyspace_.slots().serves(KeySlot(rule.stream))) return;
     EventLoss::Add(keyspace_.metadata(), rule, std::exchange(pending_[i].unacknowledged, 0),
                    EventLoss::Reason::kDeleted);
   };
@@ -165,7 +168,9 @@ void EventAppender::Queue(size_t rule, Event event) {
   pending.bytes += event.bytes();
   queued_bytes_ += event.bytes();
   pending.events.push_back(std::move(event));
-  if (std::cmp_greater(queued_bytes_, kQueuedEventBytesMin)) {
+  if (!keeps_unread()) {
+    if (pending.events.size() > (*list_)[rule].length_max) DropOldest(pending);
+  } else if (std::cmp_greater(queued_bytes_, kQueuedEventBytesMin)) {
     const int64_t growth = commands::Budget(keyspace_).growth_left();
     const int64_t limit = std::clamp(growth, kQueuedEventBytesMin, kQueuedEventBytesMax);
     while (std::cmp_greater(queued_bytes_, limit))
@@ -279,10 +284,11 @@ size_t EventAppender::AddEntries(const EventRule& rule, const std::deque<Event>&
 }
 
 void EventAppender::Append(const EventRule& rule, const Pending& pending) {
-  NoteEarlyLosses(rule, pending);
+  if (keeps_unread()) NoteEarlyLosses(rule, pending);
   const uint64_t sequence = ResumeSequence(rule, pending);
   const size_t count = pending.events.size();
   if (count == 0) return;
+  if (!keeps_unread()) return void(AddEntries(rule, pending.events, sequence, rule.length_max));
   const keyspace::Stream* const stream = rule.FindStream(keyspace_, access_);
   const uint64_t length = stream != nullptr ? rule.RetainedLength(*stream, count) : rule.length_max;
   const size_t lost = count - AddEntries(rule, pending.events, sequence, length);

@@ -85,6 +85,7 @@ class EventAppender final : private keyspace::EventListener {
   size_t AddEntries(const keyspace::EventRule& rule, const std::deque<Event>& events,
                     uint64_t sequence, uint64_t length_max);
   void NoteEarlyLosses(const keyspace::EventRule& rule, const Pending& pending);
+  bool keeps_unread() const;
   // Runs a write as a part of the record. Returns false if it has failed.
   bool Call(const keyspace::EventRule& rule, commands::Args args);
   keyspace::Db DbOf(const keyspace::EventRule& rule) const {

@@ -4,6 +4,8 @@
 #include <vector>
 
 #include "commands/scripting/script_call.h"
+#include "keyspace/modified_cells.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/watch.h"
 
@@ -23,7 +25,12 @@ bool AnyWatchFails(keyspace::Keyspace& keyspace, const keyspace::AccessContext& 
     const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
     // Expiry counts as a change, even if no log entry has removed the key yet.
     if (watch.existed && db.FindNoTouch(watch.key) == nullptr) return true;
-    if (watches.since != kNeverLogged) keys.push_back({.db = db.index(), .key = key});
+    if (watches.since == kNeverLogged) continue;
+    if (!Follows(access, keyspace::old::kChangesByCell)) {
+      keys.push_back({.db = db.index(), .key = key});
+    } else if (keyspace::CellHasChanged(db, key, watch.since, watch.existed)) {
+      return true;
+    }
   }
   if (keys.empty()) return false;
   keyspace::FindChanged(keyspace, watches.since, keys);

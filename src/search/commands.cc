@@ -26,6 +26,7 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
 #include "request/internal_write.h"
@@ -542,6 +543,7 @@ uint64_t GrowthOfDefinition(Args args, const keyspace::Db*) {
 
 Cost CostOfDefinition(const Command& command, Args args, const keyspace::Db& db) {
   Cost cost = CostOfSearch(command, args, db);
+  if (Follows(db, keyspace::old::kCheapGrowth)) return cost;
   cost.growth = static_cast<int64_t>(search::DefinitionBytes(args));
   cost.work += cost.growth;
   cost.target = args[1];

@@ -268,15 +268,6 @@ struct UserWithoutPriority {
   }
 };
 
-// The users in a backup of 0.10 may name two commands by an alias. Ignoring such a rule would lift
-// a denial.
-void RenameCommand(std::string* rule) {
-  if (rule->empty()) return;
-  const std::string name = rule->substr(1);
-  if (name == "raft.snapshot") *rule = rule->front() + std::string("raft.checkpoint");
-  if (name == "raft.void") *rule = rule->front() + std::string("raft.skip_poison");
-}
-
 }  // namespace
 
 std::string_view AclErrorText(AclError error) {
@@ -417,11 +408,17 @@ Status DecodeUser(std::string_view in, AclUserRules* user) {
                                             std::to_string(kUserFormat)};
   }
   *user = {};
-  if (!Get(&in, user) || !in.empty()) return malformed;
+  return Get(&in, user) && in.empty() ? Status() : malformed;
+}
+
+void RenameCommands(AclUserRules* user) {
   for (AclSelectorRules& selector : user->selectors) {
-    for (std::string& rule : selector.commands) RenameCommand(&rule);
+    for (std::string& rule : selector.commands) {
+      if (rule.empty()) continue;
+      if (rule.substr(1) == "raft.snapshot") rule.replace(1, rule.size(), "raft.checkpoint");
+      if (rule.substr(1) == "raft.void") rule.replace(1, rule.size(), "raft.skip_poison");
+    }
   }
-  return {};
 }
 
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector, AclForm form) {

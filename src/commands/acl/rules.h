@@ -110,6 +110,9 @@ bool HasBlanks(std::string_view text);
 // Converts between a user and the value of its metadata item (docs/formats.md).
 std::string EncodeUser(const AclUserRules& user);
 Status DecodeUser(std::string_view encoded, AclUserRules* user);
+// Gives the commands in the user's rules the names that they have had since version 0.10. Ignoring
+// a rule with an old name would lift a denial.
+void RenameCommands(AclUserRules* user);
 
 // The text form of a user's rules. kShown matches the output of ACL LIST in Redis. A few rules
 // cannot be parsed back from that form, so files use kSaved, which quotes or rewrites those rules.

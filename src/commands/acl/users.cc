@@ -9,6 +9,7 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::acl {
 
@@ -21,11 +22,18 @@ std::string UserItemName(std::string_view user) {
   return std::string(kUserItems) + std::string(user);
 }
 
+Status DecodeUserAt(uint64_t level, std::string_view item, AclUserRules* rules) {
+  KIWI_RETURN_IF_ERROR(DecodeUser(item, rules));
+  if (!Follows(level, keyspace::old::kAliasesInUsers)) RenameCommands(rules);
+  return {};
+}
+
 // Decodes a user's metadata item. If it is malformed, logs an error and returns a disabled user
 // without permissions.
-AclUserRules RulesOf(std::string_view name, const std::string& text) {
+AclUserRules RulesOf(std::string_view name, const std::string& text,
+                     uint64_t level = keyspace::kNewestFeatureLevel) {
   AclUserRules rules;
-  if (const Status status = DecodeUser(text, &rules); !status.ok()) {
+  if (const Status status = DecodeUserAt(level, text, &rules); !status.ok()) {
     KIWI_LOG(kError, "cannot read an ACL user, disabled the user on this node user={} error=\"{}\"",
              name, status.ToString());
     return {};
@@ -285,7 +293,7 @@ constexpr std::string_view kKnownFiles = "users-known-files";
 // with which the nodes were deployed, and to which a restarted container returns.
 constexpr size_t kKnownFilesBytesMax = 16 << 10;
 
-bool HasPriorities(uint64_t level) { return level >= keyspace::kLevelOfVersion13; }
+bool HasPriorities(uint64_t level) { return !Follows(level, keyspace::old::kNoUserPriorities); }
 
 std::string ItemAtLevel(AclUserRules rules, uint64_t level) {
   if (!HasPriorities(level)) rules.priority.reset();
@@ -307,14 +315,14 @@ void StoreFile(keyspace::Metadata& metadata, const AclUserTable& users, uint64_t
 
 // Parses the arguments as <user> <item> pairs. If they are malformed, writes an error reply and
 // returns false.
-bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
+bool UserTableArgs(Args args, ReplyWriter& reply, uint64_t level, AclUserTable* users) {
   if (args.size() % 2 == 0) {
     reply.Error(commands::kSyntaxError);
     return false;
   }
   for (size_t i = 1; i < args.size(); i += 2) {
     AclUserRules rules;
-    if (const Status status = DecodeUser(args[i + 1], &rules); !status.ok()) {
+    if (const Status status = DecodeUserAt(level, args[i + 1], &rules); !status.ok()) {
       reply.Error("ERR " + std::string(status.message()));
       return false;
     }
@@ -328,7 +336,9 @@ void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64
                                .check_names = false,
                                .knows_priorities = HasPriorities(level)};
   AclUserRules rules = NewUser(context);
-  if (const AclUserRef present = UserInMetadata(metadata, args[1])) rules = present->rules;
+  if (args[1] == kDefaultUser) rules = OpenUser();
+  if (const auto item = metadata.Find(UserItemName(args[1])))
+    rules = RulesOf(args[1], *item, level);
   for (const std::string_view rule : args.subspan(3)) {
     const AclError error = ApplyAclRule(rule, context, &rules);
     if (error == AclError::kNone) continue;
@@ -355,7 +365,7 @@ void DeleteUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply) {
 
 void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   AclUserTable users;
-  if (!UserTableArgs(args, reply, &users)) return;
+  if (!UserTableArgs(args, reply, level, &users)) return;
   // Refuse until the first leader has stored its configured default user. Otherwise StoreFile would
   // store a default user without a password.
   if (!UsersAreSettled(metadata) && !users.contains(kDefaultUser)) {
@@ -374,7 +384,7 @@ void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, u
 
 void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   AclUserTable users;
-  if (!UserTableArgs(args, reply, &users)) return;
+  if (!UserTableArgs(args, reply, level, &users)) return;
   const keyspace::Metadata::Text before = metadata.Find(kNamesInFile);
   std::string_view rest;
   if (before != nullptr) rest = *before;

@@ -10,6 +10,7 @@
 #include "commands/core/key_access.h"
 #include "commands/core/runaways.h"
 #include "keyspace/json/path.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/type.h"
@@ -310,7 +311,10 @@ bool Afford(const Command& command, Args args, const Db& db, Budget* budget) {
 
 int TargetDatabase(const Command& command, Args args, const Db& db) {
   const CommandSpec& spec = *command.spec;
-  if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores) return db.index();
+  if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores ||
+      Follows(db, keyspace::old::kCheapGrowth)) {
+    return db.index();
+  }
   std::vector<int> positions;
   spec.find_databases(args, &positions);
   int64_t index = 0;

@@ -6,6 +6,7 @@
 
 #include "base/coding.h"
 #include "keyspace/metadata.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 namespace {
@@ -24,9 +25,12 @@ uint64_t CountRunaways(const keyspace::Metadata& metadata, uint64_t log_index) {
   return GetFixed(&in, &index) && GetFixed(&in, &count) && index == log_index ? count : 0;
 }
 
-bool CountsAllRunaways(const keyspace::AccessContext& access) { return access.log_index > 1; }
+bool CountsAllRunaways(const keyspace::AccessContext& access) {
+  return access.log_index > 1 && !Follows(access, keyspace::old::kOnlyScriptsRunAway);
+}
 
 void NoteRunaway(keyspace::Metadata& metadata, const keyspace::AccessContext& access) {
+  if (Follows(access, keyspace::old::kUncountedRunaways)) return;
   std::string text;
   PutFixed(&text, access.log_index);
   PutFixed(&text, CountRunaways(metadata, access.log_index) + 1);

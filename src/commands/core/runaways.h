@@ -25,8 +25,8 @@ inline constexpr uint64_t kRunawaysMax = 3;
 inline constexpr std::string_view kAfterRunaways =
     "BUSY The command was not run, because several commands just before it exceeded their limit";
 
-// Returns false for entry 1, at whose index an adoption replays a whole AOF. The rule then covers
-// only scripts.
+// Returns false for entry 1, at whose index an adoption replays a whole AOF, and for entries of
+// 0.11 or older. The rule then covers only scripts.
 bool CountsAllRunaways(const keyspace::AccessContext& access);
 // Returns the runaways so far of the entry that is being applied.
 uint64_t CountRunaways(const keyspace::Metadata& metadata, uint64_t log_index);

@@ -16,6 +16,7 @@
 #include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
 #include "keyspace/json/printer.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/decoder.h"
@@ -395,7 +396,8 @@ bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t
 
 bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value) {
   const std::optional<std::string_view> opened = rdb::OpenPayload(payload);
-  if (!opened) {
+  if (!opened ||
+      (Follows(ctx.db, keyspace::old::kKnownPayloadVersions) && rdb::IsOfNewerVersion(payload))) {
     ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
     return false;
   }
@@ -403,7 +405,9 @@ bool PayloadArg(Context& ctx, std::string_view payload, rdb::DecodedValue* value
   const int64_t allowance = static_cast<int64_t>(body.size()) * rdb::kUnpackGrowthMax;
   const int64_t bytes_max = BudgetWith(ctx, {.growth = allowance}).growth_left();
   int64_t bytes_left = bytes_max;
-  const bool valid = rdb::DecodeValue(body, value, &bytes_left);
+  const bool unknown = Follows(ctx.db, keyspace::old::kNoDocuments) &&
+                       body.starts_with(static_cast<char>(rdb::TypeCode::kModule2));
+  const bool valid = !unknown && rdb::DecodeValue(body, value, &bytes_left);
   if (bytes_left < 0) {
     RefuseOverBudget(ctx);
     return false;

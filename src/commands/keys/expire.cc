@@ -11,7 +11,9 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/first_reads.h"
+#include "keyspace/modified_cells.h"
 #include "keyspace/object.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/watch.h"
@@ -80,7 +82,12 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
     prefetch.Add(ctx.db.index(), key.slot, {.key = key.hash, .element = 0});
   }
   prefetch.Run();
-  keyspace::FindChanged(ctx.keyspace, index, served);
+  if (Follows(ctx.db, keyspace::old::kChangesByCell)) {
+    for (keyspace::CheckedKey& each : served)
+      each.changed = keyspace::CellHasChanged(ctx.db, each.key, index, /*existed=*/true);
+  } else {
+    keyspace::FindChanged(ctx.keyspace, index, served);
+  }
   int64_t gone = 0;
   for (const auto& [db, key, changed] : served) {
     keyspace::AccessContext access = ctx.db.access();

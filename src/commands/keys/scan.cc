@@ -15,6 +15,7 @@
 #include "commands/core/spec.h"
 #include "commands/core/working_memory.h"
 #include "keyspace/key_cursor.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 
@@ -120,6 +121,8 @@ bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor) {
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options) {
   ArgParser parser(ctx.args, first);
   ParseScanOptions(parser, scanned, ctx.budget, options);
+  if (options->type == keyspace::Type::kJson && Follows(ctx.db, keyspace::old::kNoDocuments))
+    parser.Fail("ERR unknown type name 'ReJSON-RL'");
   return parser.Check(ctx);
 }
 

@@ -47,14 +47,17 @@ Cost CostOfIndex(const StoredLibrary& library) {
 // Runs the text of a library, which registers its functions. Returns null and sets *error on a
 // failure. Sets *cost in either case.
 LibraryRef MakeLibrary(std::string_view text, std::string_view name, size_t heap_bytes_max,
-                       Cost* cost, std::string* error) {
+                       uint64_t feature_level, Cost* cost, std::string* error) {
   constexpr int64_t kInterpreterWork = 5000;
   auto library = std::make_shared<StoredLibrary>(text, name);
   std::vector<lua::Function> functions;
   const lua::InterpreterLease interpreter(lua::InterpreterLease::For::kApply);
-  *error = interpreter->Load(
-      {.id = library->id, .text = library->text, .library = true, .heap_bytes_max = heap_bytes_max},
-      &functions, &cost->work);
+  *error = interpreter->Load({.id = library->id,
+                              .text = library->text,
+                              .library = true,
+                              .feature_level = feature_level,
+                              .heap_bytes_max = heap_bytes_max},
+                             &functions, &cost->work);
   cost->work += kInterpreterWork;
   if (!error->empty()) return nullptr;
   for (lua::Function& function : functions) {
@@ -159,7 +162,8 @@ void FunctionLoad(Context& ctx) {
   if (BudgetWith(ctx, {}).reduced()) return RefuseOverBudget(ctx);
   std::string error;
   Cost cost;
-  LibraryRef library = MakeLibrary(text, name, ScriptHeapBytesMax(ctx), &cost, &error);
+  LibraryRef library = MakeLibrary(text, name, ScriptHeapBytesMax(ctx),
+                                   ctx.db.access().feature_level, &cost, &error);
   Spend(ctx.budget, cost);
   if (cost.work > lua::Interpreter::kLoadBudget) NoteOverBudget(ctx);
   if (library == nullptr) return ctx.reply.Error(error);
@@ -236,7 +240,8 @@ bool ReadLibraries(Context& ctx, std::string_view body, std::vector<LibraryRef>*
     *error = lua::ParseLibraryHead(text, &name);
     if (!error->empty()) return false;
     Cost cost;
-    LibraryRef library = MakeLibrary(text, name, ScriptHeapBytesMax(ctx), &cost, error);
+    LibraryRef library = MakeLibrary(text, name, ScriptHeapBytesMax(ctx),
+                                     ctx.db.access().feature_level, &cost, error);
     if (!take(cost) || library == nullptr) return false;
     libraries->push_back(std::move(library));
   }
@@ -412,7 +417,8 @@ Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& pr
     std::string error = lua::ParseLibraryHead(text, &name);
     LibraryRef library = present.FindLibrary(name);
     if (Cost cost; error.empty() && (library == nullptr || library->text != text))
-      library = MakeLibrary(text, name, lua::Heap::kBytes, &cost, &error);
+      library =
+          MakeLibrary(text, name, lua::Heap::kBytes, keyspace::kNewestFeatureLevel, &cost, &error);
     if (!error.empty() || !libraries.Add(std::move(library), &error))
       return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
   }

@@ -27,6 +27,7 @@ void ScriptLoad(Context& ctx) {
     const std::string error = interpreter->Load({.id = loaded->id,
                                                  .text = loaded->text,
                                                  .hash_seed = ctx.keyspace.hash_seed(),
+                                                 .feature_level = ctx.db.access().feature_level,
                                                  .heap_bytes_max = ScriptHeapBytesMax(ctx)},
                                                 nullptr, &work);
     Spend(ctx.budget, {.work = work});

@@ -21,6 +21,7 @@
 #include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_host.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/write_checksum.h"
 
 namespace kiwi::commands {
@@ -301,6 +302,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
                              .text = target.program->text,
                              .library = target.script == nullptr,
                              .hash_seed = ctx.keyspace.hash_seed(),
+                             .feature_level = ctx.db.access().feature_level,
                              .heap_bytes_max = heap_bytes_max,
                              .room = applied ? nullptr : &room};
   const bool repeats =
@@ -385,7 +387,7 @@ void RunScript(Context& ctx) {
   if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
     return ctx.reply.Error(count_error);
   }
-  if (target.error == kUnknownScript && ctx.db.access().feature_level < keyspace::kLevelOfVersion13)
+  if (target.error == kUnknownScript && Follows(ctx.db, keyspace::old::kShortNoScript))
     return ctx.reply.Error("NOSCRIPT No matching script.");
   if (target.program == nullptr) return ctx.reply.Error(target.error);
   if (const std::string_view busy = applied ? BusyError(ctx, name.admission) : ""; !busy.empty())
@@ -580,7 +582,7 @@ std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logge
 size_t ScriptHeapBytesMax(const Context& ctx) {
   constexpr size_t kBytesMin = 16 << 20;
   const int64_t limit = ctx.keyspace.Get(&keyspace::KeyspaceOptions::apply_growth_limit);
-  if (limit == 0) return lua::Heap::kBytes;
+  if (limit == 0 || Follows(ctx.db, keyspace::old::kFullLuaHeap)) return lua::Heap::kBytes;
   return std::clamp(static_cast<size_t>(limit), kBytesMin, lua::Heap::kBytes);
 }
 

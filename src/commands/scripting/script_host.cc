@@ -26,6 +26,7 @@
 #include "keyspace/defrag_cursor.h"
 #include "keyspace/json/path.h"
 #include "keyspace/metadata.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/tier/tier.h"
 #include "keyspace/write_checksum.h"
@@ -48,6 +49,41 @@ bool IsDeterministic(const Command& command) {
 // Returns true if every node must run the command, so that the script has to go through the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
+}
+
+bool AddsMemory(const Command& command, const keyspace::AccessContext& access) {
+  static constexpr std::string_view kOnceExempt[] = {"json.numincrby", "json.nummultby",
+                                                     "ft.aliasadd", "ft.aliasupdate"};
+  return command.Is(kDenyOom) && !(Follows(access, keyspace::old::kFewerCommandsGrow) &&
+                                   std::ranges::count(kOnceExempt, command.spec->name) != 0);
+}
+
+// The result may point into `*older`.
+const acl::AclPermissions& RightsFor(const acl::AclUser& user, const Command& command,
+                                     const keyspace::AccessContext& access,
+                                     std::optional<acl::AclPermissions>* older) {
+  if (command.spec->group != Group::kSearch || !Follows(access, keyspace::old::kHarmlessSearch))
+    return user.permissions;
+  acl::AclUserRules rules = user.rules;
+  for (acl::AclSelectorRules& selector : rules.selectors) {
+    std::erase_if(selector.commands, [](std::string_view rule) {
+      return rule.ends_with("@admin") || rule.ends_with("@dangerous");
+    });
+  }
+  return older->emplace(rules);
+}
+
+bool WasUnknown(const Command& command, const keyspace::AccessContext& access) {
+  if (!Follows(access, keyspace::old::kFewerCommands)) return false;
+  const CommandSpec& spec = *(command.parent == nullptr ? command : *command.parent).spec;
+  if (Follows(access, keyspace::old::kNoDocuments) &&
+      (spec.group == Group::kJson || spec.group == Group::kSearch || spec.name == "import")) {
+    return true;
+  }
+  static constexpr std::string_view kFirstSearchCommands[] = {
+      "ft._list", "ft.create", "ft.dropindex", "ft.info", "ft.search"};
+  if (spec.group == Group::kSearch) return std::ranges::count(kFirstSearchCommands, spec.name) == 0;
+  return spec.name == "events" || spec.name == "hotkeys";
 }
 
 // Returns true for an INFO that asks for the section with the versions. Scripts read them to choose
@@ -120,10 +156,13 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
     return "ERR This Valkey command is not allowed from script";
   }
   if (options_.user != nullptr) {
-    *denied = options_.user->permissions.Check(command, args, db_);
+    std::optional<acl::AclPermissions> older;
+    const acl::AclPermissions& rights =
+        RightsFor(*options_.user, command, ctx_.db.access(), &older);
+    *denied = rights.Check(command, args, db_);
     if (*denied)
       return "ERR ACL failure in script: " + acl::DeniedText(*denied, options_.user->name);
-    std::string refusal = options_.user->permissions.CheckOptions(command, args, db_);
+    std::string refusal = rights.CheckOptions(command, args, db_);
     if (!refusal.empty()) return refusal;
   }
   if (MustBeLogged(command) && options_.read_only) {
@@ -134,7 +173,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
     return std::string(admission.write_error);
   // Fail with OOM only before the script's first write. Failing later would leave partial writes,
   // which cannot be undone.
-  if (admission.out_of_memory && command.Is(kDenyOom) && !has_written_ &&
+  if (admission.out_of_memory && AddsMemory(command, ctx_.db.access()) && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
     return std::string(OutOfMemoryError(admission.limit));
   }
@@ -149,8 +188,10 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
            "outside of the script";
   }
   if (!options_.may_write || command.Is(Special::kPublish)) return {};
-  if (SleepsForTest(command, args) || AsksForVersion(command, args)) return {};
-  if (!IsDeterministic(command)) {
+  if (SleepsForTest(command, args)) return {};
+  if (AsksForVersion(command, args) && !Follows(ctx_.db, keyspace::old::kRedisVersion72)) return {};
+  if (!IsDeterministic(command) || (Follows(ctx_.db, keyspace::old::kNoMemoryEstimates) &&
+                                    command.full_name == "memory|usage")) {
     return "ERR This command is not allowed from a script that writes: its answer differs "
            "between nodes";
   }
@@ -203,7 +244,7 @@ const Command* ScriptHost::Find(Args* args) {
   for (const Command* named = command; named != nullptr; named = named->parent) {
     if (named->spec->feature_level > ctx_.db.access().feature_level) return nullptr;
   }
-  return command;
+  return command == nullptr || WasUnknown(*command, ctx_.db.access()) ? nullptr : command;
 }
 
 bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
@@ -238,7 +279,7 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
   const uint64_t start = observer == nullptr ? 0 : Ticks::Now();
   {
     const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
-    if (command->Is(kWrite)) {
+    if (command->Is(kWrite) && !Follows(ctx_.db, keyspace::old::kUnmeasuredScripts)) {
       RunMeasured(*command, args, reply);
     } else {
       Run(*command, args, reply);
@@ -260,7 +301,7 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
   const keyspace::AccessContext& access = ctx_.db.access();
   // Charge PUBLISH for memory growth too, because a message stays in memory until all subscribers
   // have read it.
-  if (command.Is(kDenyOom) || command.Is(Special::kPublish)) {
+  if (AddsMemory(command, access) || command.Is(Special::kPublish)) {
     const keyspace::Db db(ctx_.keyspace, db_, access);
     if (!budget().Take({.growth = GrowthOfStoredArgs(command, args, db)}))
       return reply.Error(kOverBudget);
@@ -353,7 +394,8 @@ std::optional<bool> ScriptHost::MayCall(Args args) {
   if (command == nullptr || command->Is(kInternal) || !CommandTable::ArityOk(*command, args.size()))
     return std::nullopt;
   if (options_.user == nullptr) return true;
-  return !options_.user->permissions.Check(*command, args, db_);
+  std::optional<acl::AclPermissions> older;
+  return !RightsFor(*options_.user, *command, ctx_.db.access(), &older).Check(*command, args, db_);
 }
 
 void ScriptHost::Log(int level, std::string_view text) {

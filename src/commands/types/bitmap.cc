@@ -20,6 +20,7 @@
 #include "commands/core/spec.h"
 #include "commands/core/working_memory.h"
 #include "commands/types/effects.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -594,6 +595,7 @@ uint64_t EndOfBitfield(Args args) {
 Cost ExcessOfBitfield(const Command& command, Args args, const keyspace::Db& db) {
   constexpr size_t kArgsPerWrite = 4;
   Cost cost = CostOfExtension<EndOfBitfield>(command, args, db);
+  if (Follows(db, keyspace::old::kCheapLookups)) return cost;
   const auto writes_max = static_cast<int64_t>((args.size() - 2) / kArgsPerWrite);
   cost.work += std::max<int64_t>(writes_max - 1, 0) * CopyWork(args[1].size());
   return cost;

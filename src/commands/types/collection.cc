@@ -10,6 +10,7 @@
 #include "base/extended.h"
 #include "commands/core/args.h"
 #include "commands/core/blocking.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/hash_table.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -106,9 +107,22 @@ int64_t ParseCardLimit(ArgParser& parser) {
   return limit;
 }
 
+uint64_t ScanByPosition(uint64_t cursor, size_t count, size_t size,
+                        FunctionRef<void(size_t)> visit) {
+  size_t position = cursor == 0 ? size : std::min<uint64_t>(cursor, size);
+  for (; position > 0 && count > 0; --count) visit(--position);
+  return position;
+}
+
 void ScanFields(Context& ctx, const keyspace::Object& object, const ScanOptions& options) {
   const keyspace::LiveHash hash(ctx.db, object);
   const keyspace::HashReader stored(object);
+  if (stored.table() != nullptr && Follows(ctx.db, keyspace::old::kScanByPosition)) {
+    ScanReply scan(ctx.reply);
+    return scan.End(ScanByPosition(options.cursor, options.count, stored.size(), [&](size_t i) {
+      if (hash.Get(stored.At(i).field)) AddMatchingField(scan, options, stored.At(i));
+    }));
+  }
   if (!IsLongScan(ctx, object, stored.size(), options.count)) {
     const auto gives_up = [&] { return options.match.slow() && ctx.deferred != nullptr; };
     ScanReply scan(ctx.reply);

@@ -102,6 +102,11 @@ inline bool IsLongScan(const Context& ctx, const keyspace::Object& object, size_
   return size != 0 && IsLongRead(ctx, steps, steps * (object.memory_bytes() / size));
 }
 
+// Visits the positions of one page of a scan by keyspace::old::kScanByPosition, and returns the
+// next cursor.
+uint64_t ScanByPosition(uint64_t cursor, size_t count, size_t size,
+                        FunctionRef<void(size_t)> visit);
+
 // Replies to an HSCAN, or to an SSCAN of a set that has fields (SetReader::has_fields).
 void ScanFields(Context& ctx, const keyspace::Object& object, const ScanOptions& options);
 

@@ -12,6 +12,7 @@
 #include "commands/core/command.h"
 #include "keyspace/json/meter.h"
 #include "keyspace/json/value.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 
@@ -58,7 +59,9 @@ inline constexpr int64_t kJsonWorkPerByte = 4;
 
 // Only a call that is not logged has a session.
 inline json::Patterns JsonPatterns(const Context& ctx) {
-  return ctx.session != nullptr ? json::Patterns::kAllowed : json::Patterns::kRefused;
+  if (ctx.session != nullptr) return json::Patterns::kAllowed;
+  return Follows(ctx.db, keyspace::old::kNoJsonPatterns) ? json::Patterns::kUnknown
+                                                         : json::Patterns::kRefused;
 }
 
 inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
@@ -67,6 +70,7 @@ inline json::Meter JsonMeter(const Context& ctx, size_t arg_bytes) {
   json::Meter meter(budget.work_left(), budget.growth_left());
   meter.Grant(kJsonWorkPerByte * bytes, 4 * bytes);
   meter.set_patterns(JsonPatterns(ctx));
+  meter.set_strict(Follows(ctx.db, keyspace::old::kStrictJson));
   return meter;
 }
 

@@ -186,7 +186,7 @@ std::string NewTextBuffer() {
 
 // Calls `on_path` for each argument that is no option. Returns an error message, or an empty
 // string.
-std::string_view ParseGetArgs(Args args, json::Format* format,
+std::string_view ParseGetArgs(Args args, bool strict, json::Format* format,
                               FunctionRef<void(std::string_view)> on_path) {
   static constexpr Keyword<std::string_view json::Format::*> kOptions[] = {
       {"indent", &json::Format::indent},
@@ -196,7 +196,7 @@ std::string_view ParseGetArgs(Args args, json::Format* format,
   while (parser.More()) {
     if (const auto field = parser.Eat(kOptions)) {
       format->** field = parser.Next();
-    } else if (parser.Eat("format", 1)) {
+    } else if (!strict && parser.Eat("format", 1)) {
       if (!parser.Eat("string")) return "ERR only FORMAT STRING is supported";
     } else if (!parser.Eat("noescape")) {
       on_path(parser.Next());
@@ -211,7 +211,7 @@ Status AnswerGet(const JsonRead& read) {
   std::string_view last = ".";
   size_t count = 0;
   bool legacy = true;
-  ParseGetArgs(read.args, &format, [&](std::string_view path) {
+  ParseGetArgs(read.args, read.meter.strict(), &format, [&](std::string_view path) {
     last = path;
     ++count;
     legacy = legacy && json::IsLegacyPath(path);
@@ -225,7 +225,7 @@ Status AnswerGet(const JsonRead& read) {
     std::unordered_set<std::string_view, StringHash> seen;
     json::Format again;
     printer.Open('{');
-    ParseGetArgs(read.args, &again, [&](std::string_view path) {
+    ParseGetArgs(read.args, read.meter.strict(), &again, [&](std::string_view path) {
       if (!status.ok() || !read.meter.Spend(20 + path.size()) || !seen.insert(path).second) return;
       printer.Name(path);
       status = PrintMatches(read, path, legacy, printer);
@@ -239,7 +239,8 @@ Status AnswerGet(const JsonRead& read) {
 void JsonGet(Context& ctx) {
   json::Format format;
   const std::string_view error =
-      ParseGetArgs(ctx.args.subspan(2), &format, [](std::string_view) {});
+      ParseGetArgs(ctx.args.subspan(2), Follows(ctx.db, keyspace::old::kStrictJson), &format,
+                   [](std::string_view) {});
   if (!error.empty()) return ctx.reply.Error(error);
   if (!ReadDocument(ctx, AnswerGet)) ctx.reply.Null();
 }

@@ -44,6 +44,7 @@ class JsonWrite {
   Args args() const { return ctx_.args; }
   resp::ReplyWriter& reply() { return ctx_.reply; }
   json::Meter& meter() { return meter_; }
+  const keyspace::Db& db() const { return ctx_.db; }
 
   Result<ParsedJson> Parse(Args texts) {
     ParsedJson parsed;
@@ -205,8 +206,10 @@ Status JsonMset(JsonWrite& write) {
       KIWI_RETURN_IF_ERROR(
           AddSetChanges(*draft.root, args[i + 1], value, JsonCondition::kAlways, meter, patch));
       KIWI_RETURN_IF_ERROR(write.Plan(patch));
-      if (patch.change_count() == 0)
+      if (patch.change_count() == 0) {
+        if (Follows(write.db(), keyspace::old::kPartialJsonMset)) continue;
         return JsonError("ERR a path cannot be set, because its parent does not exist");
+      }
       meter.Release(draft.block.size());
       if (!meter.Spend(json::WorkOfCopy(patch.new_size())) || !meter.Hold(patch.new_size()))
         return meter.status();

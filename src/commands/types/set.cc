@@ -17,6 +17,7 @@
 #include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -76,11 +77,13 @@ void Srem(Context& ctx) {
 void PopRandom(Context& ctx, size_t count) {
   Random random(ctx.seed);
   NoteEffect(ctx, "srem", ctx.args[1]);
-  SetWriter set(ctx.db, ctx.args[1]);
+  std::optional<SetWriter> set;
   for (; count > 0; --count) {
-    const SetReader reader(*set.object());
+    if (!set || Follows(ctx.db, keyspace::old::kChangePerPoppedMember))
+      set.emplace(ctx.db, ctx.args[1]);
+    const SetReader reader(*set->object());
     const std::string member(reader.At(random.Below(reader.size())));
-    set.Remove(member);
+    set->Remove(member);
     const std::string_view removed[] = {member};
     ExtendEffect(ctx, removed);
     ctx.reply.Bulk(member);

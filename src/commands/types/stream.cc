@@ -24,6 +24,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/stream_value.h"
 
 namespace kiwi::commands {
@@ -95,7 +96,8 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   if (trim.limit > 0) most = std::min(most, trim.limit);
   if (most == 0) return {};
 
-  Spend(ctx.budget, {.work = static_cast<int64_t>(stream.groups().size()) * (kElementWork / 10)});
+  if (!Follows(ctx.db, keyspace::old::kCheapLookups))
+    Spend(ctx.budget, {.work = static_cast<int64_t>(stream.groups().size()) * (kElementWork / 10)});
   const bool spares_pending = policy == ReferencePolicy::kAcked;
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     if (spares_pending) range.to = std::min(range.to, group->last_id);

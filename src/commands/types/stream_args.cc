@@ -9,6 +9,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 
@@ -164,7 +165,8 @@ SeenConsumer SeeConsumer(Context& ctx, keyspace::StreamGroup& group, std::string
   if (created) {
     ReportEvents(ctx, {'t', "xgroup-createconsumer"});
     constexpr int64_t kConsumerBytes = 384;  // Includes the start of its pending list.
-    Spend(ctx.budget, {.growth = ElementGrowth(name.size()) + kConsumerBytes});
+    const int64_t extra = Follows(ctx.db, keyspace::old::kCheapGrowth) ? 0 : kConsumerBytes;
+    Spend(ctx.budget, {.growth = ElementGrowth(name.size()) + extra});
   }
   return {group.SeeConsumer(name, ctx.now_ms()), created};
 }
@@ -221,7 +223,7 @@ void NoteClaims(const Context& ctx, std::string_view key, const keyspace::Stream
 }
 
 void SpendOnLookups(Context& ctx, size_t count) {
-  if (ctx.script != nullptr)
+  if (ctx.script != nullptr && !Follows(ctx.db, keyspace::old::kCheapLookups))
     Spend(ctx.budget, {.work = static_cast<int64_t>(count) * 2 * kElementWork});
 }
 

@@ -13,6 +13,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 namespace {
@@ -82,9 +83,10 @@ bool FindGroup(Context& ctx, const StreamGroup** group) {
 
 // Returns the value of ENTRIESREAD, limited to the number of entries that were ever added. `stream`
 // is null if it does not exist yet.
-int64_t EntriesRead(const GroupOptions& options, const Stream* stream) {
+int64_t EntriesRead(const Context& ctx, const GroupOptions& options, const Stream* stream) {
   const uint64_t added = stream != nullptr ? stream->entries_added : 0;
-  const bool limited = std::cmp_greater(options.entries_read, added);
+  const bool limited = std::cmp_greater(options.entries_read, added) &&
+                       !Follows(ctx.db, keyspace::old::kUnboundedLag);
   return limited ? static_cast<int64_t>(added) : options.entries_read;
 }
 
@@ -100,7 +102,7 @@ void GroupCreate(Context& ctx) {
     return;
   }
   StreamGroup group(ctx.args[3]);
-  group.entries_read = EntriesRead(options, stream);
+  group.entries_read = EntriesRead(ctx, options, stream);
   if (UpToNul(ctx.args[4]) == "$") {
     if (stream != nullptr) group.last_id = stream->last_id;
   } else if (!StreamIdArg(ctx, ctx.args[4], &group.last_id)) {
@@ -126,7 +128,7 @@ void GroupSetId(Context& ctx) {
   StreamWriter stream(ctx.db, ctx.args[2], kGroups);
   stream->ChangeGroup(ctx.args[3], [&](StreamGroup& group) {
     group.last_id = last ? stream->last_id : id;
-    group.entries_read = EntriesRead(options, &*stream);
+    group.entries_read = EntriesRead(ctx, options, &*stream);
   });
   ctx.reply.Ok();
 }
@@ -311,8 +313,8 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
 }
 
 // RESTORE can put a delivery time into the future, if the source's clock is ahead.
-bool IsIdleFor(const PendingEntry& entry, int64_t min_idle_ms, int64_t now_ms) {
-  if (min_idle_ms <= 0) return true;
+bool IsIdleFor(const Context& ctx, const PendingEntry& entry, int64_t min_idle_ms, int64_t now_ms) {
+  if (min_idle_ms <= 0 && !Follows(ctx.db, keyspace::old::kSignedIdleTime)) return true;
   return entry.released() || now_ms - entry.delivered_ms >= min_idle_ms;
 }
 
@@ -377,7 +379,7 @@ void Xclaim(Context& ctx) {
       }
       const PendingEntry* const entry = group.pending().Find(id);
       if (entry == nullptr && !claim.force) continue;
-      if (entry != nullptr && !IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) continue;
+      if (entry != nullptr && !IsIdleFor(ctx, *entry, claim.min_idle_ms, ctx.now_ms())) continue;
       Claim(ctx, claim, id, group, seen.consumer);
       claimed.push_back(id);
     }
@@ -389,6 +391,7 @@ void Xclaim(Context& ctx) {
 // Returns the cost of the copies of entries that XCLAIM returns more than once, because the call
 // repeats their ids.
 Cost ExcessOfClaim(const Command& /*command*/, Args args, const keyspace::Db& db) {
+  if (Follows(db, keyspace::old::kCheapLookups)) return {};
   const Object* const object = db.FindNoTouch(args[1]);
   if (object == nullptr || object->type() != Type::kStream) return {};
   std::vector<StreamId> ids;
@@ -459,7 +462,7 @@ void Xautoclaim(Context& ctx) {
         group.RemovePending(id);
         gone.push_back(id);
         --count;
-      } else if (IsIdleFor(*entry, claim.min_idle_ms, ctx.now_ms())) {
+      } else if (IsIdleFor(ctx, *entry, claim.min_idle_ms, ctx.now_ms())) {
         Claim(ctx, claim, id, group, seen.consumer);
         claimed.push_back(id);
         --count;
@@ -547,7 +550,7 @@ void ReplyPending(Context& ctx, const StreamGroup& group, const PendingArgs& arg
   const auto take = [&](const PendingEntry& entry) {
     if (found.size() >= args.range.limit || entry.id > args.range.to) return false;
     Spend(ctx.budget, {.work = kElementWork / 10});
-    if (IsIdleFor(entry, args.min_idle_ms, ctx.display_ms())) found.push_back(&entry);
+    if (IsIdleFor(ctx, entry, args.min_idle_ms, ctx.display_ms())) found.push_back(&entry);
     return true;
   };
   if (args.has_consumer) {
@@ -609,14 +612,16 @@ void ReplyNumber(ReplyWriter& reply, std::string_view name, int64_t number) {
 }
 
 // Replies with the group's entries-read and lag fields. A value that is unknown is sent as null.
-void ReplyProgress(ReplyWriter& reply, const Stream& stream, const StreamGroup& group) {
+void ReplyProgress(Context& ctx, const Stream& stream, const StreamGroup& group) {
+  ReplyWriter& reply = ctx.reply;
   const auto reply_known = [&](std::string_view name, std::optional<int64_t> number) {
     reply.Bulk(name);
     number ? reply.Integer(*number) : reply.Null();
   };
   const bool known = group.entries_read != StreamGroup::kUnknown;
   reply_known("entries-read", known ? std::optional(group.entries_read) : std::nullopt);
-  reply_known("lag", stream.Lag(group));
+  const bool counted = Follows(ctx.db, keyspace::old::kUnboundedLag);
+  reply_known("lag", counted ? stream.CountedLag(group) : stream.Lag(group));
 }
 
 void ReplyId(ReplyWriter& reply, std::string_view name, StreamId id) {
@@ -655,7 +660,7 @@ void InfoGroups(Context& ctx) {
     ReplyNumber(ctx.reply, "consumers", static_cast<int64_t>(group->consumer_count()));
     ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(group->pending().size()));
     ReplyId(ctx.reply, "last-delivered-id", group->last_id);
-    ReplyProgress(ctx.reply, *stream, *group);
+    ReplyProgress(ctx, *stream, *group);
   });
 }
 
@@ -668,7 +673,7 @@ bool ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
   reply.Map(has_released ? 8 : 7);
   ReplyName(reply, group.name);
   ReplyId(reply, "last-delivered-id", group.last_id);
-  ReplyProgress(ctx.reply, stream, group);
+  ReplyProgress(ctx, stream, group);
   ReplyNumber(reply, "pel-count", static_cast<int64_t>(group.pending().size()));
   if (has_released)
     ReplyNumber(reply, "nacked-count", static_cast<int64_t>(group.released().size()));

@@ -20,6 +20,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::commands {
 
@@ -144,20 +145,21 @@ std::optional<int64_t> BlockMs(Args args) {
 
 // Resolves the special ids "$" and "+": sets *id to the id after which reading starts. Returns
 // false for any other text.
-bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
+bool MomentId(const Db& db, std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
   const bool from_start = stream == nullptr || (text == "+" && stream->size() == 0);
   *id = from_start ? StreamId() : stream->last_id;
   if (text == "$" || from_start) return true;
-  *id = stream->last_entry();  // The entry with last_id may have been deleted.
-  id->Decrement();             // The reply starts with the last entry.
+  if (!Follows(db, keyspace::old::kLastIdMayBeDeleted)) *id = stream->last_entry();
+  id->Decrement();  // The reply starts with the last entry.
   return true;
 }
 
 // Sets *id to the id after which to start reading the i-th stream. Returns an error message, or an
 // empty string on success.
-std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, StreamId* id) {
+std::string ResolveId(const ReadArgs& read, const Db& db, size_t i, const Object* object,
+                      StreamId* id) {
   if (object != nullptr && object->type() != keyspace::Type::kStream)
     return std::string(kWrongType);
   const Stream* const stream = object == nullptr ? nullptr : &StreamOf(*object);
@@ -176,7 +178,7 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
     *id = kUndelivered;
     if (text == ">") return {};
   } else {
-    if (MomentId(text, stream, id)) return {};
+    if (MomentId(db, text, stream, id)) return {};
     if (text == ">") {
       return "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
              "<consumer> option.";
@@ -268,7 +270,7 @@ bool IsReady(Args args, const Db& db) {
   for (size_t i = 0; i < read.keys.size(); ++i) {
     const Object* const object = db.FindNoTouch(read.keys[i]);
     StreamId id;
-    if (!ResolveId(read, i, object, &id).empty()) return true;
+    if (!ResolveId(read, db, i, object, &id).empty()) return true;
     if (object != nullptr && HasWork(read, db, StreamOf(*object), id)) return true;
   }
   return false;
@@ -348,7 +350,11 @@ StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId af
   if (read.claim_idle_ms) {
     Claimable claimable;
     if (after == kUndelivered) claimable = FindClaimable(read, ctx.db, before, read.limit);
-    Spend(ctx.budget, {.work = claimable.examined * 4 * kElementWork});
+    int64_t work = claimable.examined * 4 * kElementWork;
+    if (Follows(ctx.db, keyspace::old::kCheapLookups))
+      work =
+          static_cast<int64_t>(before.FindGroup(read.group)->pending().size()) * kElementWork / 2;
+    Spend(ctx.budget, {.work = work});
     found.claimed = std::move(claimable.entries);
   }
   found.any = !found.claimed.empty() || HasEntriesWithoutClaim(read, before, after);
@@ -414,7 +420,7 @@ bool FindIds(Context& ctx, const ReadArgs& read, std::vector<StreamId>* ids) {
   std::string error = read.error;
   ids->resize(read.keys.size());
   for (size_t i = 0; i < ids->size() && error.empty(); ++i) {
-    error = ResolveId(read, i, ctx.db.Find(read.keys[i]), &(*ids)[i]);
+    error = ResolveId(read, ctx.db, i, ctx.db.Find(read.keys[i]), &(*ids)[i]);
   }
   if (!error.empty()) ctx.reply.Error(error);
   return error.empty();
@@ -470,6 +476,7 @@ void Read(Context& ctx) {
 // Returns the cost of the replies for keys that XREADGROUP names again and again, and of looking up
 // or storing its names in every stream but the first.
 Cost ExcessOfGroupRead(const Command& command, Args args, const Db& db) {
+  if (Follows(db, keyspace::old::kCheapLookups)) return CostOfRepeatedKeys(command, args, db);
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
   if (read.keys.size() < 2) return {};
   const auto further = static_cast<int64_t>(read.keys.size() - 1);

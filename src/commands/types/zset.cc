@@ -23,6 +23,7 @@
 #include "commands/core/working_memory.h"
 #include "commands/types/collection.h"
 #include "commands/types/effects.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::commands {
@@ -512,6 +513,12 @@ void Zscan(Context& ctx) {
   if (!ParseScanOptions(ctx, 3, Scanned::kZset, &options)) return;
   const ZsetReader set(*object);
   const size_t count = options.count;
+  if (set.tree() != nullptr && Follows(ctx.db, keyspace::old::kScanByPosition)) {
+    constexpr size_t kCountMax = 4096;
+    ScanReply scan(ctx.reply);
+    const auto add = [&](size_t i) { AddIfMatching(scan, options, set.tree()->AtPosition(i)); };
+    return scan.End(ScanByPosition(options.cursor, std::min(count, kCountMax), set.size(), add));
+  }
   if (set.tree() != nullptr && keyspace::IsWholeScan(options.cursor, count, set.size()) &&
       IsLongScan(ctx, *object, set.size(), count)) {
     if (!ctx.deferred->Accepts()) return;

@@ -43,6 +43,7 @@
 #include "raft/node/entry_codec.h"
 #include "request/applier.h"
 #include "request/bans.h"
+#include "request/old_records.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -88,6 +89,8 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   std::string_view in = entry.bytes();
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
+  std::string translated;
+  in = request::TranslateForInspection(in, envelope.feature_level, &translated);
   LoggedCommand command;
   command.position.index = entry.index;
   command.term = entry.term;

@@ -14,6 +14,7 @@ namespace kiwi::json {
 
 // How Path::Parse treats the operator =~ (pattern.h).
 enum class Patterns : uint8_t {
+  kUnknown,  // Refused with the error of keyspace::old::kNoJsonPatterns.
   kRefused,
   kAllowed,  // Only for operations that run on a single node.
 };
@@ -82,6 +83,9 @@ class Meter {
 
   Patterns patterns() const { return patterns_; }
   void set_patterns(Patterns patterns) { patterns_ = patterns; }
+  // Whether texts and paths are parsed by keyspace::old::kStrictJson.
+  bool strict() const { return strict_; }
+  void set_strict(bool strict) { strict_ = strict; }
 
  private:
   int64_t work_max_;
@@ -90,6 +94,7 @@ class Meter {
   int64_t bytes_left_;
   bool exhausted_ = false;
   bool refused_ = false;
+  bool strict_ = false;
   Patterns patterns_ = Patterns::kRefused;
   memory::Reservation* reservation_ = nullptr;
   int64_t bytes_left_unreserved_ = 0;  // bytes_left_ at the call of ReserveFrom.

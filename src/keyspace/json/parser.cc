@@ -184,7 +184,7 @@ Result<int> ParseWith(simdjson::dom::parser& parser, std::string_view text, Mete
   if (text.empty() || text.starts_with("\xef\xbb\xbf")) return ErrorOf(text);
   simdjson::dom::element root;
   simdjson::error_code error = parser.parse(text.data(), text.size()).get(root);
-  if (error != simdjson::SUCCESS && error != simdjson::MEMALLOC) {
+  if (error != simdjson::SUCCESS && error != simdjson::MEMALLOC && !meter.strict()) {
     const std::string widened = WidenIntegers(text);
     if (widened.size() != text.size())
       error = parser.parse(widened.data(), widened.size()).get(root);

@@ -140,7 +140,9 @@ class PathParser {
     if (Eat("*")) return true;
     selector.kind = Selector::Kind::kName;
     selector.name = EatWhile(IsNameChar);
-    return !selector.name.empty() || Fail("a name, '*' or '['");
+    if (selector.name.empty()) return Fail("a name, '*' or '['");
+    return !meter_.strict() || legacy_ || !std::ranges::all_of(selector.name, IsPathDigit) ||
+           Fail("[1] for an index, or ['1'] for a name that consists of digits");
   }
 
   bool ParseBracket(Segment* segment) {
@@ -227,6 +229,7 @@ class PathParser {
 
   // Parses "=~" and its pattern. *out is the left operand.
   bool ParseMatch(bool negated, Expression* out) {
+    if (meter_.patterns() == Patterns::kUnknown) return Fail(kNoPatterns);
     if (meter_.patterns() == Patterns::kRefused)
       return Fail(
           "a comparison, because writes and replicated scripts cannot use regular expressions");
@@ -286,11 +289,16 @@ class PathParser {
       out->op = name == "count" ? Op::kCount : Op::kValue;
       if (!Nested(&PathParser::ParseQuery, out)) return false;
     } else {
-      return Fail("length, count or value");
+      const bool is_pattern = name == "match" || name == "search";
+      return Fail(is_pattern && meter_.patterns() == Patterns::kUnknown ? kNoPatterns
+                                                                        : "length, count or value");
     }
     EatWhile(IsPathBlank);
     return Eat(")") || Fail("')'");
   }
+
+  static constexpr std::string_view kNoPatterns =
+      "a comparison, because regular expressions are not supported";
 
   const std::string_view text_;
   std::string_view rest_;

@@ -152,6 +152,9 @@ class Stream : public StreamEntries {
   void NoteRead(StreamGroup& group, StreamId id) const;
   // Returns how many of the stream's entries the group has not read yet, if that is known.
   std::optional<int64_t> Lag(const StreamGroup& group) const;
+  // Returns the lag according to the counters. Unlike Lag, it includes trimmed entries, and may be
+  // any number if a client has set a counter.
+  std::optional<int64_t> CountedLag(const StreamGroup& group) const;
 
   size_t memory_bytes() const {
     return StreamEntries::memory_bytes() + groups_.memory_bytes() + group_bytes_ +
@@ -164,9 +167,6 @@ class Stream : public StreamEntries {
  private:
   // Returns true if entries may have been deleted from the middle.
   bool HasGaps() const { return max_deleted_id != StreamId() && max_deleted_id >= first_entry_; }
-  // Returns the lag according to the counters. Unlike Lag, it includes trimmed entries, and may be
-  // any number if a client has set a counter.
-  std::optional<int64_t> CountedLag(const StreamGroup& group) const;
   void FindEdges();
   uint64_t TrimLeaf(const StreamTrim& trim);
 

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "keyspace/blob.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/packed_reader.h"
 #include "keyspace/types/type.h"
 
@@ -206,7 +207,8 @@ uint64_t ZsetReader::Scan(uint64_t cursor, size_t count,
 
 // --- writing ---
 
-ZsetWriter::ZsetWriter(Db& db, std::string_view key) : edit_(db, key) {
+ZsetWriter::ZsetWriter(Db& db, std::string_view key)
+    : edit_(db, key), loses_zero_sign_(Follows(db, old::kUnsignedZeroScore)) {
   KIWI_DCHECK(edit_.object() == nullptr || edit_.object()->type() == Type::kZset, "another type");
 }
 
@@ -264,7 +266,7 @@ void ZsetWriter::Set(const Member& member, double score) {
   const PackedZset grown(block);
   std::vector<ScoredMember> items = grown.Items();
   // Redis converts before it adds the member, so packing must not cost it the sign of a zero.
-  items[grown.Find(member.name).rank].score = score;
+  if (!loses_zero_sign_) items[grown.Find(member.name).rank].score = score;
   ConvertToTree(items);
 }
 

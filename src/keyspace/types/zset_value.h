@@ -126,6 +126,7 @@ class ZsetWriter {
   void PutPacked(std::string_view block);
 
   Edit edit_;
+  const bool loses_zero_sign_;
 };
 
 }  // namespace kiwi::keyspace

@@ -183,8 +183,8 @@ uint64_t Membership::FeatureLevel() const {
   for (const Nodes* nodes : {&voters, &learners, &voters_outgoing, &learners_next}) {
     for (const NodeId id : *nodes) {
       const Member* const member = Find(id);
-      const bool known = member != nullptr && member->feature_level != 0;
-      level = std::min(level, known ? member->feature_level : kBaseFeatureLevel);
+      // A lower level is left from before an upgrade of all nodes at once, or is not known yet.
+      level = std::min(level, std::max(member ? member->feature_level : 0, kBaseFeatureLevel));
     }
   }
   return level == std::numeric_limits<uint64_t>::max() ? kBaseFeatureLevel : level;
@@ -195,14 +195,6 @@ Status CheckFeatureLevel(uint64_t needed, uint64_t supported) {
   return Invalid("the cluster is at feature level " + std::to_string(needed) +
                  ", but the node supports only " + std::to_string(supported) +
                  ": run a newer build, or raise its raft.feature-level-max");
-}
-
-Status CheckNotOutdated(uint64_t level) {
-  if (level >= kBaseFeatureLevel) return {};
-  return Invalid("the data are at feature level " + std::to_string(level) +
-                 ", which only Kiwi 0.12 and older can apply. Upgrade every node to 0.12 first, "
-                 "remove raft.feature-level-max, and run kiwi-ctl checkpoint. For an archive, "
-                 "restore it with 0.12 and take a backup (docs/guides/upgrade.md)");
 }
 
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change) {

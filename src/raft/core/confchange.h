@@ -22,9 +22,6 @@ Result<Membership> NextMembership(const Membership& current, const ConfChange& c
 // Returns kInvalidArgument, with advice for the operator, if the cluster's feature level (`needed`)
 // is above the highest level that a node supports (`supported`).
 Status CheckFeatureLevel(uint64_t needed, uint64_t supported);
-// Returns kInvalidArgument, with the way to upgrade, for a cluster or an entry whose `level` is
-// below kBaseFeatureLevel. A backup holds only values, so it needs no such check.
-Status CheckNotOutdated(uint64_t level);
 
 // Checks that the lists are sorted, that roles do not overlap, and that a non-empty configuration
 // has a voter.

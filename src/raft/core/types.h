@@ -16,7 +16,7 @@ using LogIndex = uint64_t;  // the first entry is 1
 
 inline constexpr NodeId kNoNode = 0;
 
-// The lowest feature level whose entries this build can apply: that of the previous release.
+// The lowest feature level at which this build writes entries. It applies older ones too.
 inline constexpr uint64_t kBaseFeatureLevel = 3;
 
 // Maximum payload of an entry. The log, the transport and snapshots all accept entries up to this

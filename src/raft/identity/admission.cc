@@ -333,7 +333,6 @@ Status CheckToken(const NodeView& self, const JoinToken& token) {
   if (reservation == nullptr) return Refused("the node has another disk by now");
   const raft::Membership& group = token.membership;
   KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(group.FeatureLevel(), self.self.feature_level));
-  KIWI_RETURN_IF_ERROR(raft::CheckNotOutdated(group.FeatureLevel()));
   if (group.shard != 1 && (self.peers.bootstrap || !self.peers.cluster_enabled))
     return Refused("a node of a shard needs cluster-enabled yes and raft.bootstrap no");
   const bool donates = reservation->node == token.donor;

@@ -11,21 +11,7 @@ namespace kiwi::raft {
 namespace {
 
 constexpr uint8_t kExisted = 1;
-
-bool ReadCommandBody(std::string_view* in, CommandRecord* command) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &command->db) || !GetVarint(in, &count)) return false;
-  if (count == 0 || count > in->size()) return false;  // Each argument takes a byte or more.
-  command->args.resize(count);
-  for (std::string_view& arg : command->args) {
-    // GetLengthPrefixed would copy *in just after it was stored, which stalls the processor.
-    uint64_t size = 0;
-    if (!GetVarint(in, &size) || size > in->size()) return false;
-    arg = {in->data(), size};
-    in->remove_prefix(size);
-  }
-  return true;
-}
+constexpr uint8_t kHasOwnIndex = 2;
 
 bool ReadGuard(std::string_view* in, Guard* guard) {
   return GetFixed(in, &guard->length) && GetFixed(in, &guard->digest) &&
@@ -39,15 +25,6 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
   return std::all_of(traces->begin(), traces->end(), [in](EntryTrace& trace) {
     return GetVarint(in, &trace.node) && GetLengthPrefixed(in, &trace.id);
   });
-}
-
-std::string EncodePoisonSkip(std::string_view position, bool drops_later) {
-  std::vector<std::string_view> args = {"_skip-poison", position};
-  if (drops_later) args.insert(args.begin() + 1, "from");
-  std::string data;
-  AppendEnvelope({.time = {}}, &data);
-  AppendCommand(/*db=*/0, args, &data);
-  return data;
 }
 
 }  // namespace
@@ -67,26 +44,36 @@ std::string RecordPosition::ToString() const {
 }
 
 Payload MakePoisonSkip(RecordPosition position, bool drops_later) {
-  return std::make_shared<const std::string>(EncodePoisonSkip(position.ToString(), drops_later));
+  const std::string text = position.ToString();
+  std::vector<std::string_view> args = {"_skip-poison", text};
+  if (drops_later) args.insert(args.begin() + 1, "from");
+  auto data = std::make_shared<std::string>();
+  AppendEnvelope({.time = {}}, data.get());
+  AppendCommand(/*db=*/0, args, data.get());
+  return data;
 }
 
-// This runs for every entry, so it recognises a poison-skip entry by its fixed prefix instead of
-// decoding it.
+// This runs for every entry, so it decodes only those without a time. Each release has logged the
+// skip at its own lowest feature level, and versions 0.9 and 0.10 called it _void.
 std::optional<PoisonSkip> ReadPoisonSkip(const Entry& entry) {
-  static const std::string kWithoutPosition[] = {EncodePoisonSkip("", false),
-                                                 EncodePoisonSkip("", true)};
-  if (entry.type != EntryType::kNormal) return std::nullopt;
-  for (const bool drops_later : {false, true}) {
-    std::string_view prefix = kWithoutPosition[drops_later ? 1 : 0];
-    prefix.remove_suffix(1);
-    if (!entry.bytes().starts_with(prefix)) continue;
-    std::string_view in = entry.bytes().substr(prefix.size());
-    std::string_view text;
-    if (!GetLengthPrefixed(&in, &text)) break;
-    if (const std::optional<RecordPosition> position = RecordPosition::Parse(text))
-      return PoisonSkip{.position = *position, .drop_end = drops_later ? entry.index : 0};
+  constexpr size_t kTimeOffset = 2;
+  constexpr std::string_view kNoTime("\0\0\0\0\0\0\0\0", sizeof(int64_t));
+  std::string_view in = entry.bytes();
+  if (entry.type != EntryType::kNormal || in.size() < kTimeOffset ||
+      !in.substr(kTimeOffset).starts_with(kNoTime)) {
+    return std::nullopt;
   }
-  return std::nullopt;
+  Envelope envelope;
+  RecordReader reader;
+  if (!ReadEnvelope(&in, &envelope).ok() || !reader.Next(&in) ||
+      reader.kind() != RecordKind::kCommand) {
+    return std::nullopt;
+  }
+  const std::vector<std::string_view>& args = reader.command().args;
+  if (args[0] != "_skip-poison" && args[0] != "_void") return std::nullopt;
+  const std::optional<RecordPosition> position = RecordPosition::Parse(args.back());
+  if (!position) return std::nullopt;
+  return PoisonSkip{.position = *position, .drop_end = args.size() > 2 ? entry.index : 0};
 }
 
 void AppendEnvelope(const Envelope& envelope, std::string* out) {
@@ -145,6 +132,21 @@ void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out) {
   for (const std::string_view arg : args) PutLengthPrefixed(out, arg);
 }
 
+bool ReadCommandBody(std::string_view* in, CommandRecord* command) {
+  uint64_t count = 0;
+  if (!GetVarint(in, &command->db) || !GetVarint(in, &count)) return false;
+  if (count == 0 || count > in->size()) return false;  // Each argument takes a byte or more.
+  command->args.resize(count);
+  for (std::string_view& arg : command->args) {
+    // GetLengthPrefixed would copy *in just after it was stored, which stalls the processor.
+    uint64_t size = 0;
+    if (!GetVarint(in, &size) || size > in->size()) return false;
+    arg = {in->data(), size};
+    in->remove_prefix(size);
+  }
+  return true;
+}
+
 void AppendCommand(uint64_t db, ArgSpan args, std::string* out) {
   out->push_back(static_cast<char>(RecordKind::kCommand));
   AppendCommandBody(db, args, out);
@@ -199,7 +201,9 @@ void AppendTransactionHeader(const Watches& watches, size_t command_count, std::
   if (!watches.keys.empty()) PutVarint(out, watches.since);
   for (const WatchedKey& watch : watches.keys) {
     PutVarint(out, watch.db);
-    out->push_back(static_cast<char>(watch.existed ? kExisted : 0));
+    out->push_back(
+        static_cast<char>((watch.existed ? kExisted : 0) | (watch.since != 0 ? kHasOwnIndex : 0)));
+    if (watch.since != 0) PutVarint(out, watch.since);
     PutLengthPrefixed(out, watch.key);
   }
   PutVarint(out, command_count);
@@ -217,10 +221,14 @@ bool RecordReader::ReadTransaction(std::string_view* in) {
   watches.keys.resize(count);
   if (count != 0 && !GetVarint(in, &watches.since)) return Damaged("transaction header");
   for (WatchedKey& watch : watches.keys) {
-    if (!GetVarint(in, &watch.db) || in->empty()) return Damaged("watched key");
-    watch.existed = (in->front() & kExisted) != 0;
-    in->remove_prefix(1);
-    if (!GetLengthPrefixed(in, &watch.key)) return Damaged("watched key");
+    uint8_t flags = 0;
+    watch.since = 0;
+    if (!GetVarint(in, &watch.db) || !GetFixed(in, &flags) ||
+        ((flags & kHasOwnIndex) != 0 && !GetVarint(in, &watch.since)) ||
+        !GetLengthPrefixed(in, &watch.key)) {
+      return Damaged("watched key");
+    }
+    watch.existed = (flags & kExisted) != 0;
   }
   if (!GetVarint(in, &count) || count > in->size()) return Damaged("transaction header");
   if (transaction_.commands.size() < count) transaction_.commands.resize(count);

@@ -7,7 +7,7 @@
 //   traces   = count varint · (node varint · id length-prefixed)*
 //   record   = kind u8 · [waiter varint · timeout ms varint, if kind has kWaiterBit] · body
 //     kCommand:     db varint · argument count varint · arguments, each length-prefixed
-//     kTransaction: watches (count, each: db · log index varint · flags u8 · key) ·
+//     kTransaction: watches (count · [log index varint] · each: db · flags u8 · key) ·
 //                   command count varint · commands, each like kCommand's body
 //     kOrigin:      node varint · run_id fixed64 · sequence varint · length varint; the next
 //                   `length` bytes of records were forwarded by that node
@@ -102,6 +102,8 @@ struct WatchedKey {
   uint64_t db = 0;
   bool existed = false;  // At the time of WATCH.
   std::string_view key;
+  // Replaces Watches::since in a translated record (request/old_records.h). Never in the log.
+  uint64_t since = 0;
 };
 
 // The keys under WATCH. The transaction fails if one of them has changed since the entry `since`.
@@ -150,6 +152,8 @@ void AppendOrigin(const Origin& origin, std::string* out);
 // follow.
 void AppendTransactionHeader(const Watches& watches, size_t command_count, std::string* out);
 void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out);
+// Returns false if `in` does not start with a command's body. The arguments point into `in`.
+bool ReadCommandBody(std::string_view* in, CommandRecord* command);
 
 // Identifies a command or transaction in the log. Its text form is INDEX:RECORD.
 struct RecordPosition {

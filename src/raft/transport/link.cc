@@ -34,6 +34,17 @@ void Bump(std::atomic<T>& counter, T n) {
   counter.fetch_add(n, std::memory_order_relaxed);
 }
 
+// Version 0.11 has today's protocol version, but would read our records by other rules. Its
+// identity ends before the list of hints.
+Status CheckPeerVersion(std::string_view identity) {
+  PeerIdentity peer;
+  peer.hints.emplace_back();
+  if (!Get(&identity, &peer) || peer.hints.empty() || !peer.hints[0].ip.empty()) return {};
+  return {StatusCode::kInvalidArgument,
+          "version 0.11 cannot share a cluster with this one: stop all nodes, and then start the "
+          "new version on each (docs/guides/upgrade.md)"};
+}
+
 }  // namespace
 
 int64_t MonotonicMs() { return SystemClock().MonotonicNs() / 1'000'000; }
@@ -308,7 +319,8 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   stalled_ =
       !dialed_ && options_.faults != nullptr && options_.faults->Separated(options_.self, peer_);
   if (stalled_) return {};
-  const Status allowed = owner_->OnIntroduced(*this, peer);
+  Status allowed = CheckPeerVersion(content);
+  if (allowed.ok()) allowed = owner_->OnIntroduced(*this, peer);
   if (!allowed.ok()) return dialed_ ? allowed : Refuse(refusal_, allowed);
   if (!dialed_) {
     WriteHandshake(FrameType::kWelcome, 0, Encode(owner_->Introduce(*this)));

@@ -83,7 +83,7 @@ def compare(cluster, calls):
     return len(native)
 
 
-@pytest.mark.parametrize("release", golden_files.FROZEN, ids=golden_files.name_of)
+@pytest.mark.parametrize("release", golden_files.RELEASES, ids=golden_files.name_of)
 def test_the_golden_data_opens(release, tmp_path):
     for data in sorted(release.glob("*/data")):
         golden_files.assert_opens(data.parent, start_emulated, tmp_path / data.parent.name)

@@ -7,19 +7,20 @@ from testing import paths
 from testing.keys import KEY_FILE
 from testing.resp import ok
 
-RELEASES = sorted((paths.ROOT / "tests" / "golden").iterdir())
-UNPUBLISHED = paths.ROOT / "tests" / "golden" / "0.10.0"
-OUTDATED = paths.ROOT / "tests" / "golden" / "0.11.0"
-FROZEN = [release for release in RELEASES if release not in (UNPUBLISHED, OUTDATED)]
+GOLDEN = paths.ROOT / "tests" / "golden"
+RELEASES = sorted(GOLDEN.iterdir(), key=lambda release: [int(part) for part in release.name.split(".")])
 
 
 def name_of(path):
-    return str(path.relative_to(UNPUBLISHED.parent))
+    return str(path.relative_to(GOLDEN))
 
 
 def assert_data(node, folder):
+    """The record of an early release lacks what later ones have added to `observe`."""
+    expected = json.loads((folder / "expected.json").read_text())
     with node.client() as client:
-        assert golden_data.observe(client) == json.loads((folder / "expected.json").read_text())
+        seen = golden_data.observe(client)
+    assert {name: seen.get(name) for name in expected} == expected
 
 
 def assert_opens(folder, start_node, tmp_path):

@@ -145,7 +145,8 @@ class ChunkApplier {
     keyspace::AccessContext access = access_;
     access.cause = &cause;
     // The leader refuses chunks from a higher level, which other members may not support.
-    access.feature_level = std::min(access.feature_level, write.feature_level);
+    if (write.feature_level != 0)  // Versions 0.9 and 0.10 sent none.
+      access.feature_level = std::min(access.feature_level, write.feature_level);
     if (write.unix_ms) {
       access.now_ms = access_.FromUnixMs(*write.unix_ms);
       access.unix_offset_ms += write.drift_ms;

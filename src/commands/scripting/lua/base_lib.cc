@@ -166,7 +166,8 @@ int ToNumber(lua_State* L) {
   // strtoul accepts the prefix 0b only from glibc 2.38 on.
   if (lua_gettop(L) > 1 && lua_type(L, 1) == LUA_TSTRING &&
       static_cast<int>(luaL_optinteger(L, 2, 10)) == 2 &&
-      UpToNul(StringAt(L, 1)).find_first_of("bB") != std::string_view::npos) {
+      UpToNul(StringAt(L, 1)).find_first_of("bB") != std::string_view::npos &&
+      !Follows(L, keyspace::old::kLibraryParsesBinary)) {
     lua_pushnil(L);
     return 1;
   }
@@ -211,13 +212,18 @@ int Load(lua_State* L) {
   for (;;) {
     const HeldBuffer held(L, text);
     lua_pushvalue(L, 1);
-    if (PassStop(L, lua_pcall(L, 0, 1, 0)) != 0) return LoadFailure(L);
+    const bool raises = Follows(L, keyspace::old::kOwnLuaCorners);
+    if (raises) {
+      lua_call(L, 0, 1);
+    } else if (PassStop(L, lua_pcall(L, 0, 1, 0)) != 0) {
+      return LoadFailure(L);
+    }
     if (lua_isnil(L, -1)) break;
     if (!lua_isstring(L, -1)) {
       luaL_where(L, 1);
       lua_pushliteral(L, "reader function must return a string");
       lua_concat(L, 2);
-      return LoadFailure(L);
+      return raises ? lua_error(L) : LoadFailure(L);
     }
     const std::string_view piece = StringAt(L, -1);
     if (piece.empty()) break;

@@ -1,6 +1,7 @@
 // The Lua module `bit`: bitwise operations on 32-bit integers.
 #include <algorithm>
 #include <bit>
+#include <cmath>
 
 #include "commands/scripting/lua/runtime.h"
 
@@ -11,7 +12,12 @@ namespace {
 // even. Adding 0x1.8p52 moves the integer part to the low bits of the mantissa. Beyond 2^51 the
 // result is meaningless, but it is the same as in Redis.
 uint32_t Bits(lua_State* L, int argument) {
-  const double shifted = CanonicalNumber(luaL_checknumber(L, argument) + 0x1.8p52);
+  const double number = luaL_checknumber(L, argument);
+  if (!(std::abs(number) < 0x1.0p51) && Follows(L, keyspace::old::kOwnLuaCorners)) {
+    const double whole = std::isfinite(number) ? std::fmod(std::nearbyint(number), 0x1.0p32) : 0;
+    return static_cast<uint32_t>(static_cast<int64_t>(whole));
+  }
+  const double shifted = CanonicalNumber(number + 0x1.8p52);
   return static_cast<uint32_t>(std::bit_cast<uint64_t>(shifted));
 }
 

@@ -14,6 +14,7 @@
 #include <string>
 
 #include "base/memory_account.h"
+#include "keyspace/feature_level.h"
 
 namespace kiwi::lua {
 
@@ -39,6 +40,7 @@ struct HeapState {
   int64_t budget = 0;    // remaining work, in VM instructions
   size_t used = 0;       // bytes in use
   uint64_t hash_seed = 0;
+  uint64_t feature_level = keyspace::kNewestFeatureLevel;  // see Program
   Stop stop = Stop::kNone;
   int instruction_work = 1;  // the price of each VM instruction
   void* run = nullptr;       // the current call's Run (runtime.h)

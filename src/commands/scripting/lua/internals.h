@@ -158,7 +158,7 @@ inline void PayVisits(lua_State* L, int64_t visits) {
   constexpr size_t kCachedBytes = 4 << 20;
   constexpr int64_t kCacheMissWork = 4;
   if (const HeapState* const heap = FindHeap(L))
-    Pay(L, heap->used > kCachedBytes ? kCacheMissWork * visits : visits);
+    Surcharge(L, heap->used > kCachedBytes ? kCacheMissWork * visits : visits);
 }
 
 // An instruction's price includes passing this many colliding keys, which covers nearly all lookups

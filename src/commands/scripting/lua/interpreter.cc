@@ -99,7 +99,7 @@ int OnError(lua_State* L) {
 std::string FieldText(lua_State* L, const char* name) {
   lua_pushstring(L, name);
   lua_rawget(L, -2);
-  std::string text(lua_isstring(L, -1) ? UpToNul(StringAt(L, -1)) : "");
+  std::string text(lua_isstring(L, -1) ? AsCString(L, StringAt(L, -1)) : "");
   lua_pop(L, 1);
   return text;
 }
@@ -262,6 +262,7 @@ std::string Interpreter::Compile(const Program& program, int64_t budget,
   // Changing the hash seed is safe here: it affects only long strings, and the fresh image contains
   // none.
   heap.hash_seed = program.hash_seed;
+  heap.feature_level = program.feature_level;
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
   std::string error;
@@ -361,10 +362,11 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
                              resp::ReplyWriter& reply) {
   std::string error;
   int64_t load_work = 0;
+  const bool cheap = Follows(program.feature_level, keyspace::old::kCheapLua);
   const Image* const image = Find(program, &error, &load_work);
   if (image == nullptr) {
     reply.Error(error);
-    return {.compiled = false, .setup_work = load_work};
+    return {.compiled = false, .setup_work = cheap ? 0 : load_work};
   }
   heap_.Restore(image->bytes);
   HeapState& heap = heap_.state();
@@ -402,7 +404,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   const CallResult result{
       .stop = heap.budget < 0 && heap.stop == Stop::kNone ? Stop::kBudget : heap.stop,
       .work = call.budget - heap.budget,
-      .setup_work = SetupWork(call, image->load_work, image->bytes.size()),
+      .setup_work = cheap ? 0 : SetupWork(call, image->load_work, image->bytes.size()),
       .heap_bytes = heap_.peak_bytes()};
   heap.run = nullptr;
   heap_.Trim();

@@ -19,6 +19,7 @@
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
 #include "commands/scripting/lua/library_state.h"
+#include "keyspace/feature_level.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -34,6 +35,8 @@ struct Program {
   // The seed for hashing long strings, which determines their order in tables. Must be the same on
   // all nodes.
   uint64_t hash_seed = 0;
+  // Decides the prices and some results (keyspace/old_rules.h).
+  uint64_t feature_level = keyspace::kNewestFeatureLevel;
   // The limit of the heap, to which a call adds room for its arguments. Must be the same on all
   // nodes.
   size_t heap_bytes_max = Heap::kBytes;
@@ -96,9 +99,9 @@ class Interpreter {
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
-  using ImageKey = std::tuple<uint64_t, uint64_t, size_t>;
+  using ImageKey = std::tuple<uint64_t, uint64_t, uint64_t, size_t>;
   static ImageKey KeyOf(const Program& program) {
-    return {program.id, program.hash_seed, program.heap_bytes_max};
+    return {program.id, program.hash_seed, program.feature_level, program.heap_bytes_max};
   }
   struct Image {
     ImageKey key;

@@ -523,12 +523,12 @@ void CheckAtMost(lua_State* L, int arguments) {
 
 int IntegerOption(lua_State* L, int argument, int* value, int min, int max) {
   if (!lua_isnoneornil(L, argument)) {
-    const int wanted = luaL_checkint(L, argument);
+    const lua_Integer wanted = AsCInt(L, luaL_checkinteger(L, argument));
     if (wanted < min || wanted > max) {
       const char* const text = lua_pushfstring(L, "expected integer between %d and %d", min, max);
       return luaL_argerror(L, argument, text);
     }
-    *value = wanted;
+    *value = static_cast<int>(wanted);
   }
   lua_pushinteger(L, *value);
   return 1;

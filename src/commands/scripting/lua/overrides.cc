@@ -25,6 +25,12 @@ namespace kiwi::lua {
 RunningState::RunningState(lua_State* L) : outer_(std::exchange(overrides::t_running, L)) {}
 RunningState::~RunningState() { overrides::t_running = outer_; }
 
+void Surcharge(lua_State* L, int64_t work) {
+  const HeapState* const heap = overrides::FindHeap(L);
+  if (heap != nullptr && !Follows(heap->feature_level, keyspace::old::kCheapLua))
+    overrides::Pay(L, work);
+}
+
 namespace overrides {
 
 // Lua's original functions.
@@ -172,7 +178,7 @@ void ReadToken(Lexer* lexer) {
   int64_t locals = 0;
   for (const ParsedFunction* at = lexer->function; at != nullptr; at = at->enclosing)
     locals += at->active_locals;
-  if (locals > kFreeLocalsMax) Pay(lexer->state, locals / 4);
+  if (locals > kFreeLocalsMax) Surcharge(lexer->state, locals / 4);
   Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
   LuaReadToken(lexer);
 }
@@ -182,7 +188,8 @@ void ReadToken(Lexer* lexer) {
 Prototype* Parse(lua_State* L, void* input, void* buffer, const char* name) {
   constexpr int kRegistersPerUnit = 24;
   Prototype* const function = LuaParse(L, input, buffer, name);
-  if (HeapState* const heap = FindHeap(L)) {
+  if (HeapState* const heap = FindHeap(L);
+      heap != nullptr && !Follows(L, keyspace::old::kCheapLua)) {
     heap->instruction_work =
         std::max(heap->instruction_work, 1 + WidestInstruction(*function) / kRegistersPerUnit);
   }
@@ -192,13 +199,13 @@ Prototype* Parse(lua_State* L, void* input, void* buffer, const char* name) {
 // Charges for naming a variable in an error message. Lua searches the function's local variables,
 // and then all of its code up to `position`.
 const char* NameLocal(const Prototype* function, int local, int position) {
-  Pay(t_running, function->local_count / 4 + position);
+  Surcharge(t_running, function->local_count / 4 + position);
   return LuaNameLocal(function, local, position);
 }
 
 // Charges for walking up the call stack, as error(text, level) does.
 int FindCall(lua_State* L, int level, lua_Debug* call) {
-  Pay(L, std::clamp(level, 0, StateOf(L).call_count));
+  Surcharge(L, std::clamp(level, 0, StateOf(L).call_count));
   return LuaFindCall(L, level, call);
 }
 
@@ -240,7 +247,7 @@ void* Intern(lua_State* L, const char* bytes, size_t size) {
   for (; string != nullptr; string = string->next, ++passed) {
     if (string->hash != hash) continue;
     if (std::string_view(string->bytes(), string->size) == text) break;
-    Pay(L, length_work);
+    Surcharge(L, length_work);
   }
   Pay(L, passed + length_work);
   if (passed > kFreeCollisionsMax) PayVisits(L, passed);
@@ -301,7 +308,7 @@ int ParseNumber(const char* text, lua_Number* number) {
   Pay(t_running, static_cast<int64_t>(std::strlen(text) / 4));
   const int parsed = LuaParseNumber(text, number);
   const bool has_exponent = std::isfinite(*number) && *number != 0;
-  Pay(t_running, kParseWork + (has_exponent ? std::abs(std::ilogb(*number)) / 32 : 0));
+  Surcharge(t_running, kParseWork + (has_exponent ? std::abs(std::ilogb(*number)) / 32 : 0));
   return parsed;
 }
 

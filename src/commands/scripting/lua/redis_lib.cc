@@ -154,7 +154,7 @@ int ErrorReply(lua_State* L) {
   std::string_view text = StringAt(L, 1);
   Charge(L, static_cast<int64_t>(text.size() / 2));
   if (text.starts_with('-')) text.remove_prefix(1);
-  text = UpToNul(text);
+  text = AsCString(L, text);
   text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   // A message of a single word has no error code, so add one.
   if (text.find(' ') != std::string_view::npos) return ReplyTable(L, "err", text);
@@ -242,6 +242,13 @@ void PushConstant(lua_State* L) {
   PushString(L, kText);
 }
 
+void PushRedisVersion(lua_State* L) {
+  PushString(L, Follows(L, keyspace::old::kRedisVersion72) ? "7.2.4" : kRedisVersion);
+}
+void PushRedisVersionNumber(lua_State* L) {
+  lua_pushinteger(L, Follows(L, keyspace::old::kRedisVersion72) ? 0x070204 : kRedisVersionNumber);
+}
+
 constexpr Member kRedisMembers[] = {{"call", PushFunction<Call>},
                                     {"pcall", PushFunction<RedisPcall>},
                                     {"acl_check_cmd", PushFunction<CheckAcl>},
@@ -263,8 +270,8 @@ constexpr Member kRedisMembers[] = {{"call", PushFunction<Call>},
                                     {"REPL_SLAVE", PushNumber<kReplica>},
                                     {"REPL_REPLICA", PushNumber<kReplica>},
                                     {"REPL_ALL", PushNumber<kAll>},
-                                    {"REDIS_VERSION", PushConstant<kRedisVersion>},
-                                    {"REDIS_VERSION_NUM", PushNumber<kRedisVersionNumber>},
+                                    {"REDIS_VERSION", PushRedisVersion},
+                                    {"REDIS_VERSION_NUM", PushRedisVersionNumber},
                                     {"SERVER_NAME", PushConstant<kServerName>},
                                     {"VALKEY_VERSION", PushConstant<kValkeyVersion>},
                                     {"VALKEY_VERSION_NUM", PushNumber<kValkeyVersionNumber>}};

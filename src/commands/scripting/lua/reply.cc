@@ -226,9 +226,9 @@ void ValueWriter::Write() {
 // returns true. Returns false for an ordinary table.
 bool ValueWriter::SpecialTable() {
   if (Has("err", LUA_TSTRING)) {
-    reply_.Error(UpToNul(StringAt(L_, -1)));
+    reply_.Error(AsCString(L_, StringAt(L_, -1)));
   } else if (Has("ok", LUA_TSTRING)) {
-    reply_.Simple(OneLine(UpToNul(StringAt(L_, -1))));
+    reply_.Simple(OneLine(AsCString(L_, StringAt(L_, -1))));
   } else if (Has("double", LUA_TNUMBER)) {
     reply_.Double(CanonicalNumber(lua_tonumber(L_, -1)));
   } else if (Has("big_number", LUA_TSTRING)) {
@@ -250,7 +250,7 @@ bool ValueWriter::SpecialTable() {
       lua_pop(L_, 1);
       return false;
     }
-    std::string format(UpToNul(StringAt(L_, -1)));
+    std::string format(AsCString(L_, StringAt(L_, -1)));
     format.resize(3, ' ');
     reply_.Verbatim(text, format);
     lua_pop(L_, 1);

@@ -15,6 +15,7 @@
 #include "commands/scripting/lua/heap.h"
 #include "commands/scripting/lua/host.h"
 #include "commands/scripting/lua/library_state.h"
+#include "keyspace/old_rules.h"
 #include "net/resp/reply_writer.h"
 
 struct lua_State;
@@ -51,6 +52,9 @@ inline HeapState& HeapOf(lua_State* L) {
   lua_getallocf(L, &state);
   return *static_cast<HeapState*>(state);
 }
+inline bool Follows(lua_State* L, keyspace::OldRule rule) {
+  return Follows(HeapOf(L).feature_level, rule);
+}
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
 // Raises an error unless a buffer outside the Lua heap may have `bytes`. Under a lowered limit, the
@@ -85,11 +89,14 @@ class HeldBuffer {
 void StopIfLibraryChanged(lua_State* L);
 // Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
+// Works like Charge, for work that is free by keyspace::old::kCheapLua. Does nothing if `L` is
+// null.
+void Surcharge(lua_State* L, int64_t work);
 // Charges a recursive encoder or decoder for a container at `depth`. An error would have to
 // unwind each level, which takes far longer than entering it.
 inline void ChargeNesting(lua_State* L, int depth) {
   constexpr int kFreeDepthMax = 16;
-  if (depth > kFreeDepthMax) Charge(L, kUnwindWork);
+  if (depth > kFreeDepthMax) Surcharge(L, kUnwindWork);
 }
 // Returns an upper bound for the work of compiling the text.
 int64_t CompileWork(std::string_view text);
@@ -100,7 +107,7 @@ int64_t CompileWork(std::string_view text);
 inline int PassStop(lua_State* L, int status) {
   // An error handler that keeps failing overflows the C stack. Lua then unwinds that stack without
   // passing through overrides.cc, which charges for all other errors.
-  if (status == LUA_ERRERR) [[unlikely]]
+  if (status == LUA_ERRERR && !Follows(L, keyspace::old::kCheapLua)) [[unlikely]]
     HeapOf(L).budget -= kUnwindWork * LUAI_MAXCCALLS;
   if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
@@ -116,6 +123,14 @@ inline std::string_view StringAt(lua_State* L, int index) {
 }
 // Returns `text` up to its first NUL, as Redis and Lua read a C string.
 inline std::string_view UpToNul(std::string_view text) { return text.substr(0, text.find('\0')); }
+// Works like UpToNul, for the texts that version 0.9 kept whole.
+inline std::string_view AsCString(lua_State* L, std::string_view text) {
+  return Follows(L, keyspace::old::kOwnLuaCorners) ? text : UpToNul(text);
+}
+// Cuts an argument to 32 bits, as Valkey does.
+inline lua_Integer AsCInt(lua_State* L, lua_Integer number) {
+  return Follows(L, keyspace::old::kOwnLuaCorners) ? number : static_cast<int>(number);
+}
 inline std::string_view CheckString(lua_State* L, int argument) {
   size_t size = 0;
   const char* const bytes = luaL_checklstring(L, argument, &size);

@@ -441,7 +441,7 @@ int FormatString(lua_State* L) {
       const auto bytes = static_cast<int64_t>(out.size() - before);
       Charge(L, kNumberTextWork + bytes / 2);
       // Digits beyond the precision of a double need arithmetic on long integers.
-      if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Charge(L, 4 * bytes);
+      if (bytes > 32 && lua_type(L, argument) == LUA_TNUMBER) Surcharge(L, 4 * bytes);
       CheckBuffer(L, out.size());
     }
     format.remove_prefix(1);
@@ -502,6 +502,7 @@ size_t FindPlain(std::string_view subject, std::string_view text, size_t from) {
 // Returns a pattern argument, cut at its first NUL because Lua 5.1 patterns end there.
 std::string_view CheckPattern(lua_State* L, int argument) {
   const std::string_view text = CheckString(L, argument);
+  if (Follows(L, keyspace::old::kOwnLuaCorners)) return text;
   Charge(L, static_cast<int64_t>(text.size() / 16));
   return UpToNul(text);
 }
@@ -568,8 +569,11 @@ int NextMatch(lua_State* L) {
 
 int MatchAll(lua_State* L) {
   CheckString(L, 1);
-  PushString(L, CheckPattern(L, 2));
-  lua_replace(L, 2);
+  const std::string_view pattern = CheckPattern(L, 2);
+  if (!Follows(L, keyspace::old::kOwnLuaCorners)) {
+    PushString(L, pattern);
+    lua_replace(L, 2);
+  }
   lua_settop(L, 2);
   lua_pushinteger(L, 0);
   lua_pushcclosure(L, NextMatch, 3);
@@ -632,7 +636,8 @@ int Replace(lua_State* L) {
       3, "string/function/table expected");
   const bool anchored = pattern.starts_with('^');
   if (anchored) pattern.remove_prefix(1);
-  const int most = luaL_optint(L, 4, static_cast<lua_Integer>(subject.size()) + 1);
+  const lua_Integer most =
+      AsCInt(L, luaL_optinteger(L, 4, static_cast<lua_Integer>(subject.size()) + 1));
   std::string out;
   lua_Integer count = 0;
   size_t at = 0;
@@ -695,7 +700,8 @@ int ChargeResult(lua_State* L) {
 // interpreter.
 int Dump(lua_State* L) {
   luaL_checktype(L, 1, LUA_TFUNCTION);
-  if (lua_iscfunction(L, 1)) return luaL_error(L, "unable to dump given function");
+  if (lua_iscfunction(L, 1) && !Follows(L, keyspace::old::kOwnLuaCorners))
+    return luaL_error(L, "unable to dump given function");
   lua_pushliteral(L, LUA_SIGNATURE);
   return 1;
 }

@@ -263,7 +263,7 @@ struct KeyCensus {
 [[gnu::noinline]] void Rehash(lua_State* L, Table* table, const Value& new_key) {
   // A full table in which keys come and go is rehashed at every insertion. The charge comes first,
   // because a script can catch a failure to allocate, and try again.
-  Pay(L, table->array_size / 4);
+  Surcharge(L, table->array_size / 4);
   PayVisits(L, 2 * static_cast<int64_t>(NodeCount(*table)));
   KeyCensus census;
   census.AddArray(*table);
@@ -333,6 +333,19 @@ Node* ResolveCollision(const Table& table, Node* main, Node* spare) {
     LuaMarkAgain(L, table);
   }
   return &node->value;
+}
+
+bool IsCheap(lua_State* L) {
+  const HeapState* const heap = FindHeap(L);
+  return heap != nullptr && Follows(heap->feature_level, keyspace::old::kCheapLua);
+}
+
+// Calls Insert. Version 0.9 charged only for the array part of a rehash, and only in this place.
+Value* InsertByIndex(lua_State* L, Table* table, const Value& key) {
+  const Node* const nodes = table->nodes;
+  Value* const value = Insert(L, table, key);
+  if (table->nodes != nodes && IsCheap(L)) Owe(L, table->array_size / 4);
+  return value;
 }
 
 // --- traversals ---
@@ -414,8 +427,9 @@ int BisectForBorder(size_t present, size_t absent, Predicate has) {
     border = BisectForBorder(present, absent, has);
   } else {
     while (has(border + 1)) ++border;
+    if (border >= table->array_size && IsCheap(t_running)) Pay(t_running, border);
   }
-  if (probes > 1) Pay(t_running, kProbeWork * probes);
+  if (probes > 1) Surcharge(t_running, kProbeWork * probes);
   return border;
 }
 
@@ -461,12 +475,12 @@ Value* GetField(Table* table, String* name) { return FindString(*table, name); }
 Value* Set(lua_State* L, Table* table, const Value* key) {
   table->absent_metamethods = 0;
   Value* const value = Get(table, key);
-  return value != &lua_missing ? value : Insert(L, table, *key);
+  return value != &lua_missing ? value : InsertByIndex(L, table, *key);
 }
 
 Value* SetAt(lua_State* L, Table* table, int index) {
   Value* const value = GetAt(table, index);
-  return value != &lua_missing ? value : Insert(L, table, NumberValue(index));
+  return value != &lua_missing ? value : InsertByIndex(L, table, NumberValue(index));
 }
 
 Value* SetField(lua_State* L, Table* table, String* name) {
@@ -496,7 +510,7 @@ int Length(Table* table) {
     return HasNodes(*table) ? FindBorderInNodes(table) : size;
   const int border = BisectForBorder(
       0, size, [array = table->array](size_t index) { return !IsNil(array[index - 1]); });
-  if (size > kFreeSearchSizeMax) Pay(t_running, CeilLog2(size) / 2);
+  if (size > kFreeSearchSizeMax) Surcharge(t_running, CeilLog2(size) / 2);
   return border;
 }
 

@@ -221,6 +221,11 @@ std::string SealPayload(std::string body) {
   return body;
 }
 
+bool IsOfNewerVersion(std::string_view payload) {
+  const uint16_t version = StatedVersion(payload);
+  return version > kNewestRedisVersion && version != kValkeyVersion;
+}
+
 std::optional<std::string_view> OpenPayload(std::string_view payload) {
   if (payload.size() < kFooterBytes) return std::nullopt;
   const std::string_view body = payload.substr(0, payload.size() - kFooterBytes);

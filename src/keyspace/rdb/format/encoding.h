@@ -102,6 +102,9 @@ std::string SealPayload(std::string body);
 // Verifies a DUMP payload's footer, and returns a view of the body. Returns nullopt if the RDB
 // version is too new or the checksum is wrong.
 std::optional<std::string_view> OpenPayload(std::string_view payload);
+// Returns true if a payload that OpenPayload accepts is from a later Redis or Valkey than Kiwi
+// knows.
+bool IsOfNewerVersion(std::string_view payload);
 // Returns the RDB version that a server must support to restore `payload`. OpenPayload must have
 // accepted the payload.
 uint16_t PayloadVersion(std::string_view payload);

@@ -132,6 +132,7 @@ TEST(AclRules, RulesOfAnOldBackupKeepTheirMeaning) {
   old.selectors[0].commands = {"+@all", "-raft.void", "-raft.snapshot"};
   AclUserRules read;
   ASSERT_TRUE(DecodeUser(EncodeUser(old), &read).ok());
+  RenameCommands(&read);
   EXPECT_EQ(read, UserOf({"on", "+@all", "-raft.skip_poison", "-raft.checkpoint"}));
 }
 

@@ -143,10 +143,10 @@ ConfChange Record(ConfChangeType type, NodeId node, uint64_t feature_level) {
   return change;
 }
 
-TEST(ConfChangeTest, ARecordedLevelBelowTheBaseIsNotRaised) {
+TEST(ConfChangeTest, ARecordedLevelBelowTheBaseCountsAsTheBase) {
   Membership conf = Voters({1, 2});
   conf.members = Record(ConfChangeType::kUpdate, 1, kBaseFeatureLevel - 1).members;
-  EXPECT_FALSE(CheckNotOutdated(conf.FeatureLevel()).ok());
+  EXPECT_EQ(conf.FeatureLevel(), kBaseFeatureLevel);
 }
 
 TEST(ConfChangeTest, FeatureLevelIsMinimumAndNeverFalls) {

@@ -1,0 +1,169 @@
+#include "request/upgrade_check.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/log.h"
+#include "base/process.h"
+#include "datadir/data_label.h"
+#include "datadir/identity.h"
+#include "datadir/log_summary.h"
+#include "datadir/state_store.h"
+#include "keyspace/checkpoint.h"
+#include "keyspace/write_checksum.h"
+#include "raft/log/open_log.h"
+#include "request/applier.h"
+#include "request/old_records.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::request {
+namespace {
+
+constexpr char kCopyFolder[] = "/upgrade-check.partial";
+
+// Returns true if the membership records a lower feature level for this node than it has now.
+bool IsFirstStartAfterUpgrade(const datadir::DataDirOptions& options, uint64_t disk_id) {
+  const Result<datadir::Identity> identity = datadir::ReadIdentity(options.dir);
+  const Result<datadir::LogSummary> summary = datadir::ReadLogSummary(options.dir, disk_id);
+  if (!identity.ok() || !identity->token || !summary.ok()) return false;
+  const raft::Member* own = summary->membership.Find(options.node.core.id);
+  if (own == nullptr) own = identity->token->membership.Find(options.node.core.id);
+  return own != nullptr && own->feature_level != 0 &&
+         own->feature_level < options.node.feature_level;
+}
+
+// The tables of RocksDB and LevelDB never change, so a hard link serves as their copy.
+Status CopyTree(const std::string& from, const std::string& to) {
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(to));
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(from));
+  for (const std::string& name : names) {
+    const std::string source = fmt::format("{}/{}", from, name);
+    const std::string target = fmt::format("{}/{}", to, name);
+    const bool is_table = name.ends_with(".sst") || name.ends_with(".ldb");
+    if (!datadir::IsDataFile(name) || (is_table && link(source.c_str(), target.c_str()) == 0))
+      continue;
+    KIWI_RETURN_IF_ERROR(storage::IsDirectory(source) ? CopyTree(source, target)
+                                                      : storage::CopyFile(source, target));
+  }
+  return {};
+}
+
+bool HoldsChecksumBelow(const raft::Entry& entry, uint64_t level) {
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  if (entry.type != raft::EntryType::kNormal || !raft::ReadEnvelope(&in, &envelope).ok() ||
+      envelope.feature_level >= level) {
+    return false;
+  }
+  std::string buffer;
+  in = TranslateForInspection(in, envelope.feature_level, &buffer);
+  for (raft::RecordReader reader; reader.Next(&in);) {
+    if (reader.kind() == raft::RecordKind::kCommand && reader.command().args[0] == "_check")
+      return true;
+  }
+  return false;
+}
+
+// Calls `visit` for the entries with records from `first` to `last`.
+Status VisitEntries(const raft::LogReader& log, raft::LogIndex first, raft::LogIndex last,
+                    FunctionRef<Status(const raft::Entry&)> visit) {
+  constexpr uint64_t kReadBytes = 1 << 20;
+  while (first <= last) {
+    KIWI_ASSIGN_OR_RETURN(const auto entries, log.Entries(first, last + 1, kReadBytes));
+    for (const raft::Entry& entry : entries) {
+      if (entry.type == raft::EntryType::kNormal && !entry.bytes().empty())
+        KIWI_RETURN_IF_ERROR(visit(entry));
+    }
+    first += entries.size();
+  }
+  return {};
+}
+
+Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id,
+                  const std::string& copy) {
+  raft::OpenLogOptions log_options = datadir::LogOptionsOf(options);
+  KIWI_RETURN_IF_ERROR(CopyTree(log_options.backend.path, copy + "/log"));
+  log_options.backend.path = copy + "/log";
+  log_options.must_exist = true;
+  log_options.segment_bytes = 1 << 20;  // The copy's spare segments are never written.
+  KIWI_ASSIGN_OR_RETURN(const auto log, raft::OpenLog(log_options));
+  KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log->GetInitialState());
+  KIWI_ASSIGN_OR_RETURN(const raft::SnapshotMeta snapshot, log->GetSnapshot());
+  const std::string name = initial.state_dir.empty() ? datadir::kFirstStateDir : initial.state_dir;
+  const std::string state_path = options.dir + "/" + name;
+  // A node that has diverged must start, so that its cluster can repair it.
+  if (initial.disk_id != disk_id || storage::Exists(state_path + "/" + datadir::kDivergedName))
+    return {};
+
+  // A checksum proves that a node has survived the earlier entries, but a later one may be poison.
+  raft::LogIndex last = 0;
+  std::vector<raft::PoisonSkip> skips;
+  KIWI_RETURN_IF_ERROR(
+      VisitEntries(*log, snapshot.index + 1, log->LastIndex(), [&](const raft::Entry& entry) {
+        if (HoldsChecksumBelow(entry, options.node.feature_level)) last = entry.index;
+        if (const auto skip = raft::ReadPoisonSkip(entry)) skips.push_back(*skip);
+        return Status();
+      }));
+  if (last == 0) return {};
+
+  datadir::StateOptions state_options = datadir::StateOptionsOf(options, disk_id);
+  if (state_options.backend) {  // Opening a database writes to it.
+    KIWI_RETURN_IF_ERROR(CopyTree(state_path, copy + "/" + name));
+    state_options.data_dir = copy;
+  }
+  KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(state_options, name));
+  KIWI_LOG(kInfo, "checking the replay of an older release's log last_index={}", last);
+  keyspace::Keyspace data(options.keyspace);
+  keyspace::Checkpointer checkpointer(&data, &store->files());
+  KIWI_ASSIGN_OR_RETURN(const auto loaded, checkpointer.Load(keyspace::LoadThreads()));
+  KIWI_ASSIGN_OR_RETURN(const auto host,
+                        datadir::DecodeCheckpointHost(loaded.applied_index, loaded.host));
+  Applier applier(&data, &checkpointer, nullptr, host.clock);
+  applier.SetReplayEnd(last);
+  for (const raft::PoisonSkip& skip : skips) applier.SkipPoison(skip);
+  return VisitEntries(*log, loaded.applied_index + 1, last, [&](const raft::Entry& entry) {
+    Status status = applier.Apply(entry, {}, MayBlock::kYes);
+    if (status.code() != StatusCode::kSerialization && !data.checksum().history().differs_from_log)
+      return status;
+    return Status(
+        StatusCode::kMismatch,
+        fmt::format("the replayed writes differ from the checksum in entry {} of the log in {}, so "
+                    "this version would change your data. The files are unchanged. Start the "
+                    "version that wrote them, run kiwi-ctl checkpoint, and upgrade again "
+                    "(docs/guides/upgrade.md)",
+                    entry.index, options.dir));
+  });
+}
+
+}  // namespace
+
+Status CheckUpgrade(const datadir::DataDirOptions& options) {
+  if (options.cache_mode() || options.adopt) return {};
+  const auto label = datadir::ReadDataLabel(options.dir);
+  if (!label.ok() || !*label || (*label)->phase != datadir::DataLabel::Phase::kComplete ||
+      !IsFirstStartAfterUpgrade(options, (*label)->disk_id)) {
+    return {};
+  }
+  KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::TakeForReading(options.dir));
+  const std::string copy = options.dir + kCopyFolder;
+  Status status = storage::RemoveAll(copy);
+  if (status.ok()) status = ReplayCopy(options, (*label)->disk_id, copy);
+  (void)storage::RemoveAll(copy);
+  ReleaseFreeMemory();
+  if (status.code() == StatusCode::kNoSpace) {
+    return status.WithContext(fmt::format(
+        "the first start after an upgrade needs space for a copy of the log in {}, whose files are "
+        "unchanged",
+        options.dir));
+  }
+  if (status.ok() || status.code() == StatusCode::kMismatch) return status;
+  KIWI_LOG(kWarn, "cannot check the replay before the upgrade error=\"{}\"", status.message());
+  return {};
+}
+
+}  // namespace kiwi::request
