@@ -1,11 +1,15 @@
 #include "config/config.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <iterator>
 
+#include "base/log.h"
 #include "config/container.h"
+#include "config/environment.h"
 #include "config/rewrite.h"
 #include "config/secret.h"
 #include "storage/fs/filesystem.h"
@@ -27,6 +31,33 @@ Result<std::string> ReadMainFile(const std::string& path) {
   if (path.empty()) return std::string();
   KIWI_RETURN_IF_ERROR(CheckRereadable(path));
   return ReadConfigFile(path);
+}
+
+bool ChangesASecret(std::string_view old_text, std::string_view new_text) {
+  const std::vector<Value> before = ValuesInFile(old_text);
+  const std::vector<Value> after = ValuesInFile(new_text);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    if (Options()[i].Has(kSecret) && !after[i].text.empty() && after[i].text != before[i].text)
+      return true;
+  }
+  return false;
+}
+
+// Replaces a file with one that only its owner can read. The new file is private from its creation,
+// because whoever opens it earlier can still read it after a chmod.
+Status ReplaceWithPrivateFile(const std::string& path, const struct stat& old,
+                              std::string_view text) {
+  storage::NewFile file(path, storage::NewFile::IfExists::kReplace);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  if (lchown(file.partial_path().c_str(), old.st_uid, old.st_gid) != 0)
+    KIWI_LOG(kInfo, "the configuration file passes to the server's user file=\"{}\"", path);
+  KIWI_RETURN_IF_ERROR(file.Append(text));
+  KIWI_RETURN_IF_ERROR(file.Commit());
+  KIWI_LOG(kInfo,
+           "only its owner can read the configuration file now, because it holds a new secret "
+           "file=\"{}\"",
+           path);
+  return {};
 }
 
 }  // namespace
@@ -62,7 +93,7 @@ std::unique_ptr<Config> Config::LoadDespiteErrors(const std::string& file,
   const Result<std::string> text = ReadMainFile(file);
   errors->Add(text.status());
   if (!text.ok()) return nullptr;
-  Environment environment = ReadEnvironment();
+  Environment environment = ReadEnvironment(errors);
   std::vector<Override> flags(overrides.begin(), overrides.end());
   const auto read = [&] { return ReadSources(*text, file, flags, environment.variables, errors); };
   std::unique_ptr<Config> config = read();
@@ -374,7 +405,13 @@ Status Config::Rewrite() {
   KIWI_ASSIGN_OR_RETURN(const std::string rewritten, RewriteText(text, values));
   const Result<std::unique_ptr<Config>> next = ReadNextStart(rewritten);
   if (!next.ok()) return next.status().WithContext("the server would not start with the new file");
-  if (rewritten != text) KIWI_RETURN_IF_ERROR(storage::ReplaceFile(file_, rewritten));
+  if (rewritten != text) {
+    struct stat old{};
+    const bool exposes = stat(file_.c_str(), &old) == 0 && (old.st_mode & S_IROTH) != 0 &&
+                         ChangesASecret(text, rewritten);
+    KIWI_RETURN_IF_ERROR(exposes ? ReplaceWithPrivateFile(file_, old, rewritten)
+                                 : storage::ReplaceFile(file_, rewritten));
+  }
   for (size_t i = 0; i < Options().size(); ++i) {
     std::optional<Value> value = (*next)->Configured(Options()[i].full_name);
     MutexLock lock(mu_);

@@ -51,6 +51,13 @@ bool IsDoubtfulComment(std::string_view comment, const IniEntry& entry) {
                                  !entry.value.ends_with('"') && !entry.value.ends_with('\''));
 }
 
+// Any text is a valid item of such a list, so no later check would notice a wrong guess.
+bool ListsSecrets(const IniEntry& entry) {
+  const auto option = FindOption(entry.section, entry.key);
+  return option && HasFileOption(Options()[*option]) && TakesSeveralWords(Options()[*option]) &&
+         !entry.value.empty();
+}
+
 class IniParser {
  public:
   // Returns an error message, or an empty string.
@@ -63,8 +70,14 @@ class IniParser {
       has_key_ = false;
       return {};
     }
-    if (has_key_ && IsSpace(whole.front()) && !SetsKey(line, *section_))
-      return AddToValue(line, 0, number);
+    if (has_key_ && IsSpace(whole.front())) {
+      if (!SetsKey(line, *section_)) return AddToValue(line, 0, number);
+      if (ListsSecrets(entries_.back())) {
+        has_key_ = false;
+        return "an indented line may be a key or more secrets of the line above; remove the "
+               "indentation, or quote the secrets";
+      }
+    }
     has_key_ = false;
     if (line.starts_with('[')) {
       section_.reset();

@@ -2,7 +2,6 @@
 
 #include <glob.h>
 #include <spdlog/fmt/fmt.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -12,7 +11,6 @@
 #include <sstream>
 #include <utility>
 
-#include "base/process.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "storage/fs/filesystem.h"
@@ -105,59 +103,6 @@ Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   return paths;
 }
 
-constexpr std::string_view kVariablePrefix = "KIWI_";
-
-// Returns true for a variable that Kubernetes sets to the address of a service. For a service named
-// kiwi, each pod of the namespace gets KIWI_PORT=tcp://10.0.0.1:6379, which must not be read as the
-// option `port`.
-bool IsServiceLink(std::string_view name, std::string_view text) {
-  if (!name.ends_with("_PORT")) return false;
-  return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
-}
-
-// Returns true for a variable that is not meant for the server.
-bool IsForeign(std::string_view name) {
-  // kiwi-ctl and the systemd units read the first six. Docker's --link sets the last two.
-  constexpr std::string_view kPrefixes[] = {"KIWI_CTL",  "KIWI_IMPORT_",      "KIWI_KEY_FILE",
-                                            "KIWI_ARGS", "KIWI_ARCHIVE_ARGS", "KIWI_SHELL_COMMAND",
-                                            "KIWI_NAME", "KIWI_ENV_"};
-  const auto has = [name](std::string_view part) { return name.find(part) != name.npos; };
-  // Kubernetes and Docker describe a service with variables such as KIWI_PORT_6379_TCP_ADDR and
-  // KIWI_METRICS_SERVICE_HOST.
-  return name == kVariablePrefix || has("_SERVICE_HOST") || has("_SERVICE_PORT") || has("_PORT_") ||
-         std::ranges::any_of(kPrefixes, [name](auto prefix) { return name.starts_with(prefix); });
-}
-
-// Returns the non-empty environment variables that start with KIWI_, except for Kubernetes service
-// addresses (IsServiceLink).
-std::map<std::string, std::string> PrefixedVariables() {
-  std::map<std::string, std::string> found;
-  for (char** next = environ; *next != nullptr; ++next) {
-    const std::string_view entry = *next;
-    const size_t equals = entry.find('=');
-    if (!entry.starts_with(kVariablePrefix) || equals == std::string_view::npos) continue;
-    const std::string_view name = entry.substr(0, equals);
-    const std::string_view text = entry.substr(equals + 1);
-    if (!text.empty() && !IsServiceLink(name, text)) found.emplace(name, text);
-  }
-  return found;
-}
-
-// Returns the option that an unknown KIWI_ variable was probably meant to set, if any.
-std::optional<size_t> OptionMeantBy(const std::string& name) {
-  constexpr size_t kLettersMin = 4;  // Shorter names resemble too many options.
-  std::string words = name.substr(kVariablePrefix.size());
-  if (words.size() < kLettersMin) return std::nullopt;
-  std::ranges::replace(words, '_', '-');
-  // Recognize the mistake of including the section, as in KIWI_NETWORK_PORT for KIWI_PORT. A
-  // command-line flag may prefix a Redis option with its section, but a variable may not.
-  if (const size_t dash = words.find('-'); dash != std::string::npos) {
-    if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
-  }
-  const std::string nearest = NearestOption(words);
-  return nearest.empty() ? std::nullopt : FindOption(nearest);
-}
-
 }  // namespace
 
 void ErrorList::Add(const Status& status) {
@@ -170,28 +115,6 @@ void ErrorList::Add(const Status& status) {
 
 Status ErrorList::status() const {
   return empty() ? Status() : Refusal(fmt::to_string(fmt::join(errors_, "\n")));
-}
-
-Environment ReadEnvironment() {
-  Environment environment;
-  std::map<std::string, std::string> unclaimed = PrefixedVariables();
-  // If two options have the same variable name, the variable sets the first of them. For example,
-  // log.format wins over Valkey's log-format.
-  for (size_t option = 0; option < Options().size() && !unclaimed.empty(); ++option) {
-    const auto found = unclaimed.extract(VariableName(option));
-    if (found.empty()) continue;
-    const bool secret = Options()[option].Has(kSecret);
-    environment.variables.push_back(
-        {.option = option, .text = secret ? ReadSecretVariable(found.key()) : found.mapped()});
-  }
-  for (const auto& variable : unclaimed) {
-    if (IsForeign(variable.first)) continue;
-    const auto meant = OptionMeantBy(variable.first);
-    environment.warnings.push_back(
-        fmt::format("ignoring an environment variable that names no option name={}{}",
-                    variable.first, meant ? " nearest=" + VariableName(*meant) : ""));
-  }
-  return environment;
 }
 
 std::string ResolvePath(const std::string& folder, const std::string& path) {
@@ -320,7 +243,7 @@ Status Loader::ReadVariables(std::span<const Variable> variables) {
       for (std::string line; std::getline(lines >> std::ws, line);) {
         errors_.Add(ReadVariable(variable, line));
       }
-    } else if (places_[option] != kCommandLine || !variable.name.empty()) {
+    } else if (places_[option] != kCommandLine || !variable.name.starts_with("KIWI_")) {
       errors_.Add(ReadVariable(variable, variable.text));
       from_environment_.push_back(option);
     }
@@ -331,8 +254,7 @@ Status Loader::ReadVariables(std::span<const Variable> variables) {
 Status Loader::ReadVariable(const Variable& variable, const std::string& text) {
   const size_t option = variable.option;
   const OptionSpec& row = Options()[option];
-  const std::string place =
-      "environment variable " + (variable.name.empty() ? VariableName(option) : variable.name);
+  const std::string place = "environment variable " + variable.name;
   auto value = HasFileOption(row) ? ParseSecret(row, text)
                                   : ParseArguments(row, std::span(&text, 1), values_[option]);
   if (!value.ok()) {

@@ -41,7 +41,7 @@ Result<std::string> ParseSingleSecret(std::string_view text) {
     if (!secret.empty())
       return SecretError(number,
                          "is a second line; the file must hold only the secret, on one line");
-    if (TrimSpaces(line) != line) {
+    if (TrimSpaces(line) != line || HasNoBreakSpaceAtEdge(line)) {
       return SecretError(number,
                          "begins or ends with a blank; remove it or, if it belongs to the secret, "
                          "pass the secret in an environment variable");
@@ -53,6 +53,10 @@ Result<std::string> ParseSingleSecret(std::string_view text) {
 }
 
 }  // namespace
+
+bool HasNoBreakSpaceAtEdge(std::string_view text) {
+  return text.starts_with("\xc2\xa0") || text.ends_with("\xc2\xa0");
+}
 
 Result<std::string> ReadSingleSecret(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(path));
@@ -99,6 +103,14 @@ Status CheckSecretsAreQuoted(std::span<const std::string> secrets, std::string_v
   return {StatusCode::kConfig,
           "each word would be a secret by itself; put quotes around a secret that contains blanks, "
           "or around each of several secrets"};
+}
+
+bool RaftPortAdmitsAnyone(FunctionRef<std::string(std::string_view option)> text_of) {
+  const bool demands_tls =
+      (text_of("tls-cluster") == "yes" || text_of("tls-replication") == "yes") &&
+      text_of("tls.cluster-transition") == "no";
+  return text_of("raft.port") != "0" && text_of("raft.secret").empty() &&
+         text_of("raft.insecure") == "no" && (!demands_tls || text_of("tls.node-names").empty());
 }
 
 }  // namespace kiwi::config

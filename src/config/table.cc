@@ -611,6 +611,10 @@ Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {
 
 Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current) {
+  if (!verbatim && HasNoBreakSpaceAtEdge(text)) {
+    return Status(StatusCode::kConfig,
+                  "begins or ends with a no-break space (U+00A0); remove it, or quote the value");
+  }
   if (row.type == OptionType::kLines) return AddLine(current, std::string(text));
   std::vector<std::string> words;
   if (verbatim && !TakesSeveralWords(row)) {

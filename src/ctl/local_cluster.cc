@@ -512,6 +512,23 @@ Status SetUpShards(LocalClusterOptions* options) {
   return {};
 }
 
+// Gives a cluster without shards the raft.secret that its client password needs.
+Status ProtectRaftPorts(LocalClusterOptions* options) {
+  const auto line = config::ParseCommandLine(options->server_args);
+  config::ErrorList ignored;  // The nodes report them.
+  const auto loaded = line.ok()
+                          ? config::Config::LoadDespiteErrors(line->file, line->overrides, &ignored)
+                          : nullptr;
+  const auto has = [&loaded](std::string_view name) { return !loaded->GetText(name).empty(); };
+  if (loaded == nullptr || has("raft.secret") ||
+      !(has("requirepass") || has("user") || has("aclfile")))
+    return {};
+  KIWI_ASSIGN_OR_RETURN(const std::string secret,
+                        ProvideLocalSecret(options->dir, /*create=*/true));
+  options->server_args.insert(options->server_args.begin(), {"--raft.secret-file", secret});
+  return {};
+}
+
 // Returns a command to suggest as the next step.
 std::string FirstCommand(const LocalClusterOptions& options,
                          const std::vector<std::string>& tls_flags) {
@@ -536,7 +553,8 @@ Status RunLocalCluster(LocalClusterOptions options, Clock* clock) {
   if (options.tls) {
     KIWI_ASSIGN_OR_RETURN(tls_flags, SetUpTls(&options));
   }
-  if (options.shards != 0 || options.extra) KIWI_RETURN_IF_ERROR(SetUpShards(&options));
+  const bool sharded = options.shards != 0 || options.extra;
+  KIWI_RETURN_IF_ERROR(sharded ? SetUpShards(&options) : ProtectRaftPorts(&options));
 
   prctl(PR_SET_PDEATHSIG, SIGTERM);
   sigset_t signals;

@@ -1,11 +1,13 @@
 #include "server/acceptor.h"
 
+#include <arpa/inet.h>
 #include <unistd.h>
 
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/address.h"
 #include "base/log.h"
 #include "net/connection.h"
 #include "net/loop_pool.h"
@@ -143,6 +145,26 @@ constexpr std::string_view kProtectedMode =
     "from another host, set a password (requirepass), or disable protected mode by 'CONFIG SET "
     "protected-mode no' from the loopback interface, knowing what that means for who can reach the "
     "server.\r\n";
+constexpr std::string_view kPrivateMode =
+    "-DENIED Kiwi is running in protected mode because no password is set. In this mode "
+    "connections are only accepted from private addresses. To connect from this address, set a "
+    "password (requirepass), or start the server with '--protected-mode no' if everybody who can "
+    "reach it may read and change all data.\r\n";
+
+// Returns true if the Internet does not route the host of `peer`, which is "host:port".
+bool IsPrivatePeer(const std::string& peer) {
+  const Result<Address> address = ParseAddress(peer);
+  if (!address.ok()) return false;
+  if (in_addr v4{}; inet_pton(AF_INET, address->host.c_str(), &v4) == 1) {
+    const uint32_t ip = ntohl(v4.s_addr);
+    // 10/8, 172.16/12, 192.168/16, the link-local 169.254/16, and 100.64/10, which pods often use.
+    return ip >> 24 == 10 || ip >> 20 == 0xac1 || ip >> 16 == 0xc0a8 || ip >> 16 == 0xa9fe ||
+           ip >> 22 == 0x191;
+  }
+  in6_addr v6{};
+  return inet_pton(AF_INET6, address->host.c_str(), &v6) == 1 &&
+         ((v6.s6_addr[0] & 0xfe) == 0xfc || IN6_IS_ADDR_LINKLOCAL(&v6));
+}
 
 }  // namespace
 
@@ -247,11 +269,13 @@ void Acceptor::AdoptSentinel(net::Loop& loop, const net::Socket& socket) {
 void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
   net::Connection* const connection = Connect(loop, socket);
   if (connection == nullptr) return;
-  if (protected_mode_.load() && services_.users->Default()->rules.nopass &&
-      !connection->peer_is_loopback() && !connection->is_unix()) {
+  const ProtectedMode mode = protected_mode_.load();
+  if (mode != ProtectedMode::kNo && services_.users->Default()->rules.nopass &&
+      !connection->peer_is_loopback() && !connection->is_unix() &&
+      (mode == ProtectedMode::kYes || !IsPrivatePeer(connection->peer_address()))) {
     open_clients_.fetch_sub(1);
     services_.stats->Local().Add(request::Counter::kConnectionsRejected);
-    connection->Write(kProtectedMode);
+    connection->Write(mode == ProtectedMode::kYes ? kProtectedMode : kPrivateMode);
     connection->CloseAfterFlush();
     return;
   }
@@ -316,8 +340,10 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
       Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable,
           "Maximum number of connected clients. Further connections get an error and are closed. "
           "Reduced at startup if 'ulimit -n' is too low."),
-      Bool("network.protected-mode", &o.protected_mode, kFromField, kRedis | kMutable,
-           "While no password is set, accept only clients on this machine."),
+      Enum("network.protected-mode", &o.protected_mode, kFromField, "no|yes|private",
+           kRedis | kMutable,
+           "While no password is set, accept only clients on this machine. private: also those "
+           "with a private address, such as 10.0.0.1."),
       Words("network.trusted-proxies", &o.trusted_proxies, "", 0,
             "Addresses or networks, such as 10.0.0.0/24, of load balancers that name their clients "
             "with the PROXY protocol."),

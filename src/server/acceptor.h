@@ -35,11 +35,15 @@ struct PortNumbers {
   int operator[](PortKind kind) const { return ports[static_cast<size_t>(kind)]; }
 };
 
+// The clients that a server without a password serves: all, those on this machine, or also those
+// with a private address.
+enum class ProtectedMode : uint8_t { kNo, kYes, kPrivate };
+
 struct AcceptorOptions {
   net::ListenerOptions listener;
   net::LoopOptions loop = {.spin_us = 10};
   size_t max_clients = 0;
-  bool protected_mode = true;
+  ProtectedMode protected_mode = ProtectedMode::kYes;
   int keepalive_s = 0;
   std::vector<std::string> trusted_proxies;
 };
@@ -145,7 +149,7 @@ class Acceptor {
   // The number of clients that count toward maxclients, including those still waiting to be
   // assigned to a loop or to complete a TLS handshake.
   std::atomic<size_t> open_clients_{0};
-  std::atomic<bool> protected_mode_{true};
+  std::atomic<ProtectedMode> protected_mode_{ProtectedMode::kYes};
   std::atomic<int> tcp_keepalive_s_{0};
   std::atomic<size_t> max_clients_{0};
   std::atomic<uint64_t> failed_handshakes_{0};

@@ -121,7 +121,7 @@ std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config:
   defaults.push_back({"dir", "."});
   defaults.push_back({"bind", "* -::*"});
   if (values[config::IndexOf("raft.port")].number != 0) return defaults;
-  defaults.push_back({"protected-mode", "no"});
+  defaults.push_back({"protected-mode", "private"});
   // Jobs copy the RDB file, and the old image must find current data if its name is put back.
   if (!disk.cache_mode()) defaults.push_back({"save", "3600 1 300 100 60 10000"});
   return defaults;

@@ -16,8 +16,10 @@
 #include "base/memory_account.h"
 #include "base/memory_usage.h"
 #include "cluster/shards/sharding.h"
+#include "commands/acl/file.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/watch.h"
+#include "config/secret.h"
 #include "monitoring/options.h"
 #include "net/resolver.h"
 #include "request/engine.h"
@@ -89,6 +91,25 @@ std::vector<Conflict> FindTlsConflicts(std::span<const config::Value> values) {
   return conflicts;
 }
 
+// Any ACL file counts as a password, because ACL LOAD can bring one in at any time.
+std::vector<Conflict> FindPasswordConflicts(std::span<const config::Value> values) {
+  const auto text_of = [values](std::string_view name) {
+    return values[config::IndexOf(name)].text;
+  };
+  if (!config::RaftPortAdmitsAnyone(text_of)) return {};
+  const acl::UserOptions users = config::ReadValues(acl::UserRows, values);
+  const bool all_open = std::ranges::all_of(users.lines, [&users](const std::string& line) {
+    acl::AclUserTable one;
+    return !acl::AddConfiguredUser(line, users.context, &one).ok() ||
+           (one.begin()->second.on && one.begin()->second.nopass);
+  });
+  if (users.password.empty() && users.file.empty() && all_open) return {};
+  const std::string_view option = !users.password.empty() ? "requirepass"
+                                  : all_open              ? "aclfile"
+                                                          : "user";
+  return {{option, std::string(config::kPasswordNeedsSecret), "", "raft.port"}};
+}
+
 // --- startup ---
 
 bool IsCache(const Config& config) { return config.Read(datadir::DataDirRows).cache_mode(); }
@@ -149,6 +170,20 @@ bool NeedsTls(const Config& config) {
          config.Read(monitoring::MetricsRows).http.behind_gateway;
 }
 
+// An operator who encrypts the clients' traffic does not expect the same data in plain text between
+// the machines.
+Status CheckPlainTextIsChosen(const Config& config) {
+  const tls::StoreOptions store = config.Read(tls::StoreRows);
+  const membership::MemberOptions member = config.Read(membership::MemberRows);
+  if (store.port == 0 || member.port == 0 || IsLoopbackAddress(member.bind) || NodesUseTls(store) ||
+      config.IsExplicit("tls-cluster"))
+    return {};
+  return {StatusCode::kConfig,
+          "clients use TLS, but the nodes would send each other all data in plain text; set "
+          "tls-cluster to yes (docs/guides/tls.md has the steps for a running cluster), or write "
+          "tls-cluster no into the configuration to accept that"};
+}
+
 // Adds an error for each TLS file that the server needs and cannot read.
 void CheckTlsFiles(const Config& config, config::ErrorList* errors) {
   if (!NeedsTls(config)) return;
@@ -203,7 +238,8 @@ Status ChangePorts(const Config& config, Components* parts) {
 void BindListeners(Config* config, Components* parts) {
   config->OnChange({"maxclients"}, [parts](const Config& c) { return CheckMaxClients(c, *parts); });
   // Register the TLS options before the ports, because a new TLS port needs its certificates first.
-  config->OnChange(tls::StoreRows, [config, parts](const tls::StoreOptions&) {
+  config->OnChange(tls::StoreRows, [config, parts](const tls::StoreOptions&) -> Status {
+    KIWI_RETURN_IF_ERROR(CheckPlainTextIsChosen(*config));
     return ConfigureTls(*config, parts->options).WithContext("Unable to update TLS configuration");
   });
   config->OnChange({"port", "tls-port"},
@@ -276,11 +312,6 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   options->client_address = membership::ClientAddressOf(self);
   options->cluster_enabled = options->engine.clone_waits = member.cluster_enabled;
   if (member.port == 0) return {};
-  if (member.secrets.empty() && options->peers.sets_users) {
-    KIWI_LOG(kWarn,
-             "clients need a password, but without raft.secret any process that reaches raft.port "
-             "can join the cluster and copy its data");
-  }
   Result<membership::ClusterOptions> cluster = membership::MakeClusterOptions(member, self);
   KIWI_RETURN_IF_ERROR(cluster.status().WithContext(config.Where("raft.size-file")));
   options->cluster = *std::move(cluster);
@@ -305,6 +336,7 @@ Result<ServerOptions> CheckedServerOptions(const Config& config, config::ErrorLi
     errors.Add(
         membership::ReadNodeSetSize(path).status().WithContext(config.Where("raft.size-file")));
   CheckTlsFiles(config, &errors);
+  errors.Add(CheckPlainTextIsChosen(config).WithContext(config.Where("tls-port")));
   KIWI_RETURN_IF_ERROR(errors.status());
 
   ServerOptions options = MakeServerOptions(config);
@@ -458,6 +490,7 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
         {"maxmemory-evict-databases", std::move(error), "lower numbers", "databases"});
   for (const std::vector<Conflict>& found : {
            FindTlsConflicts(values),
+           FindPasswordConflicts(values),
            raft::FindConflicts(read(raft::TimeoutRows)),
            FindPortConflicts(read(AcceptorRows).listener, read(tls::StoreRows).port, member),
            backup::FindPersistenceConflicts(values),

@@ -11,6 +11,7 @@
 #include <csignal>
 #include <cstdio>
 #include <exception>
+#include <fstream>
 #include <functional>
 #include <span>
 #include <sstream>
@@ -42,6 +43,7 @@
 #include "server/server.h"
 #include "server/service.h"
 #include "server/tables.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -209,14 +211,22 @@ Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
   return membership::NextStart{options.peers, options.engine.keys};
 }
 
+constexpr char kOnlyPrivateClients[] =
+    "no password is set, so only clients with a private address are served; set requirepass to "
+    "serve others";
+
 void WarnIfOpenToAll(const AcceptorOptions& options, const acl::AclUsers& users) {
   const auto is_local = [](const std::string& address) {
     return address == "localhost" || IsLoopbackAddress(address.substr(address.starts_with('-')));
   };
   const acl::AclUserRef user = users.Default();
-  if (options.protected_mode || !user->rules.nopass || !user->rules.on ||
+  if (options.protected_mode == ProtectedMode::kYes || !user->rules.nopass || !user->rules.on ||
       std::ranges::all_of(options.listener.bind, is_local))
     return;
+  if (options.protected_mode == ProtectedMode::kPrivate) {
+    KIWI_LOG(kWarn, "{}", kOnlyPrivateClients);
+    return;
+  }
   KIWI_LOG(kWarn,
            "no password is set, so whoever can reach this server can read and change all data; set "
            "requirepass, unless the network is private");
@@ -245,15 +255,44 @@ Status FindAllErrors(const config::Config* config, config::ErrorList errors) {
     options->cluster.reset();
     errors.Add(ConfigureTls(*config, *options));
   }
+  // A key command or a pipe may deliver its keys only once.
+  if (const storage::KeySource keys = config->Read(datadir::KeySourceRows);
+      storage::IsRegularFile(keys.file))
+    errors.Add(storage::Keyring::Peek(keys, /*cancelled=*/nullptr).status());
   errors.Add(CheckWriteAccess(*config));
   return errors.status();
+}
+
+bool BeginsWithByteOrderMark(const std::string& path) {
+  std::string line;
+  std::getline(std::ifstream(path), line);
+  return line.starts_with("\xef\xbb\xbf");
+}
+
+// Returns the warnings of a start, and what an operator may not expect of this configuration.
+std::vector<std::string> NotesOn(const config::Config& config) {
+  std::vector<std::string> notes = config.warnings();
+  const acl::UserOptions users = config.Read(acl::UserRows);
+  if (config.Read(AcceptorRows).protected_mode == ProtectedMode::kPrivate &&
+      users.password.empty() && !users.lists_users())
+    notes.emplace_back(kOnlyPrivateClients);
+  for (const std::string_view option : {"network.requirepass-file", "raft.secret-file",
+                                        "metrics.password-file", "metrics.token-file"}) {
+    const std::string path = config.GetText(option);
+    if (storage::IsRegularFile(path) && BeginsWithByteOrderMark(path))
+      notes.push_back(
+          "the byte order mark of this file is not part of the secret, but it was up to version "
+          "0.13 file=" +
+          path);
+  }
+  return notes;
 }
 
 int CheckConfig(const config::CommandLine& line) {
   config::ErrorList errors;
   const auto config = config::Config::LoadDespiteErrors(line.file, line.overrides, &errors);
   if (config != nullptr) {
-    for (const std::string& warning : config->warnings()) std::printf("%s\n", warning.c_str());
+    for (const std::string& note : NotesOn(*config)) std::printf("%s\n", note.c_str());
     std::fflush(stdout);
   }
   if (const Status s = FindAllErrors(config.get(), errors); !s.ok()) return Fail(s);

@@ -204,8 +204,8 @@ config::Rows ServiceRows(ServiceOptions& o) {
            "Without a logfile, the log is then discarded."),
       Bool("runtime.container", &o.container, "no", 0,
            "Use the defaults of the images of Redis and Valkey: bind is all addresses, and dir is "
-           "the working directory. A node without raft.port also has their save points, and no "
-           "protected-mode. REDIS_ARGS and REDIS_PASSWORD apply. Kiwi's image sets this."),
+           "the working directory. A node without raft.port also has their save points, and "
+           "protected-mode private. REDIS_ARGS and REDIS_PASSWORD apply. Kiwi's image sets this."),
       Enum("runtime.supervised", &o.supervised, "no", "no|upstart|systemd|auto", kRedis,
            "With any value but no, notify systemd when the server is ready and when it stops "
            "(Type=notify), if NOTIFY_SOCKET is set."),

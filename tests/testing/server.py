@@ -172,6 +172,8 @@ class Server:
                 options["tls.node-names"] = "127.0.0.1"
         if "," in str(self.args.get("raft.initial-members")):
             options["raft.bootstrap"] = "yes"  # The rules of identity must also hold for nodes that may bootstrap.
+        if "raft.port" in self.args and self.args.get("raft.bind", "127.").startswith("127."):
+            options["raft.insecure"] = "yes"  # A test may set a password without a raft.secret.
         words = [word for key, value in (options | self.args).items() for word in (f"--{key}", str(value))]
         return [str(self.binary), *words]
 

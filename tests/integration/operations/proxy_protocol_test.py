@@ -55,6 +55,20 @@ def test_protected_mode_sees_through_a_local_proxy(start_node):
     assert " addr=127.0.0.9:1 " in answer(node.port, b"PROXY TCP4 127.0.0.9 127.0.0.1 1 2\r\n")
 
 
+def test_a_container_without_a_password_serves_only_private_addresses(start_node):
+    node = start_node(TRUSTING | {"runtime.container": "yes"}, tls=False)
+
+    def serves(host):
+        family, own = ("TCP6", "::1") if ":" in host else ("TCP4", "10.0.0.1")
+        return " addr=" in answer(node.port, f"PROXY {family} {host} {own} 1 2\r\n".encode())
+
+    private = ["10.1.2.3", "172.16.0.1", "172.31.255.1", "192.168.1.1", "100.64.0.1", "169.254.0.9", "fd00::1"]
+    public = ["203.0.113.9", "172.32.0.1", "100.128.0.1", "2001:db8::9"]
+    assert [host for host in private + public if serves(host)] == private
+    ok(node.command("CONFIG", "SET", "protected-mode", "no"))
+    assert all(map(serves, public))
+
+
 def test_a_malformed_network_prevents_the_start():
     assert "10.0.0.0/33 is no numeric address" in Server({"network.trusted-proxies": "10.0.0.0/33"}).refused_start()
 

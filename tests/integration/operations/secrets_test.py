@@ -9,10 +9,10 @@ import subprocess
 
 import pytest
 
-from testing import paths
+from testing import certificates, paths
 from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.ports import free_port
-from testing.resp import ok
+from testing.resp import error_of, ok
 from testing.server import LOG_ENGINES, ConfiguredServer, Server
 from testing.suites import slow_except
 
@@ -39,6 +39,45 @@ def test_secrets_of_every_origin_work_and_stay_hidden(tmp_path, monkeypatch):
     assert server.file.stat().st_mode & 0o777 == 0o640
 
 
+def test_a_rewrite_hides_a_new_secret_from_other_users():
+    server = ConfiguredServer("maxclients 100\n")
+    server.file.chmod(0o644)
+    with server, server.client() as client:
+        for option, value, mode in (("timeout", 100, 0o644), ("requirepass", SECRET, 0o600)):
+            ok(client.command("CONFIG", "SET", option, value))
+            ok(client.command("CONFIG", "REWRITE"))
+            assert f"{option} {value}" in server.file.read_text() and server.file.stat().st_mode & 0o777 == mode
+
+
+def check_config(args):
+    result = subprocess.run([*Server(args, tls=False).command_line(), "--check-config"], capture_output=True,
+                            text=True, timeout=60, check=False)
+    return result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("users", [{"requirepass": SECRET}, {"user": "default off"}, {"aclfile": "/dev/null"}])
+def test_a_cluster_with_a_password_needs_a_raft_secret(users):
+    member = {"raft.port": free_port(), "raft.insecure": "no"}
+    assert "needs a raft.secret" in Server(member | users, tls=False).refused_start()
+    assert "needs a raft.secret" in check_config(member | users)
+    assert "is valid" in check_config(member | users | {"raft.secret": SECRET})
+
+
+def test_a_cluster_without_a_raft_secret_takes_no_password_at_run_time(start_node):
+    node = start_node({"raft.port": free_port(), "raft.insecure": "no", "raft.bootstrap": "yes"}, tls=False)
+    for command in [("CONFIG", "SET", "requirepass", SECRET)]:
+        assert "needs a raft.secret" in error_of(node.command(*command))
+    assert node.command("PING") == "PONG"
+
+
+def test_plain_text_between_machines_must_be_chosen_beside_tls_for_clients():
+    member = {"raft.port": free_port(), "raft.bind": "10.0.0.1", "raft.secret": "s" * 32, "tls-port": free_port(),
+              **certificates.node().server_args()}
+    assert "plain text" in check_config(member)
+    for choice in ({"tls-cluster": "no"}, {"tls-cluster": "yes"}, {"raft.bind": "127.0.0.1"}):
+        assert "is valid" in check_config(member | choice)
+
+
 @pytest.mark.parametrize("option", [None, "--include", "--requirepass-file", "--aclfile", "--tls-key-file"])
 def test_a_pipe_is_refused_because_a_restart_would_find_it_empty(option):
     server = Server()
@@ -55,6 +94,11 @@ def test_a_local_cluster_hides_its_secrets(tmp_path):
         for pid in (cluster.process.pid, *(re.search(r" pid=(\d+)", cluster.log(i))[1] for i in range(3))):
             assert SECRET not in process_list_entry(pid)
     assert "To start it again" in cluster.said() and SECRET not in cluster.said()
+
+
+def test_a_local_cluster_with_a_password_gets_a_raft_secret(tmp_path):
+    with LocalCluster(tmp_path, "--requirepass", SECRET) as cluster:
+        assert cluster.say(0, "AUTH", SECRET) == "OK"
 
 
 def test_kiwi_ctl_hides_its_passwords():

@@ -84,10 +84,17 @@ TEST(Numbers, DoublesPrintWithTheFewestDigits) {
 
 TEST(Numbers, MemorySizes) {
   uint64_t v = 0;
-  const std::pair<const char*, uint64_t> good[] = {
-      {"0", 0},        {"100", 100},        {"1b", 1},
-      {"1k", 1000},    {"1kb", 1024},       {"100mb", 100ULL << 20},
-      {"1M", 1000000}, {"1Gb", 1ULL << 30}, {"2G", 2000000000}};
+  const std::pair<const char*, uint64_t> good[] = {{"0", 0},
+                                                   {"100", 100},
+                                                   {"1b", 1},
+                                                   {"1k", 1000},
+                                                   {"1kb", 1024},
+                                                   {"100mb", 100ULL << 20},
+                                                   {"1M", 1000000},
+                                                   {"1Gb", 1ULL << 30},
+                                                   {"2G", 2000000000},
+                                                   {"1Gi", 1ULL << 30},
+                                                   {"512MiB", 512ULL << 20}};
   for (const auto& [text, bytes] : good) {
     ASSERT_TRUE(ParseMemorySize(text, &v)) << text;
     EXPECT_EQ(v, bytes) << text;

@@ -123,7 +123,7 @@ TEST(Config, IniTakesTheUsualSpellings) {
   EXPECT_EQ(config->GetText("enable-debug-command"), "yes");
   EXPECT_EQ(config->GetText("requirepass"), "a ; b # c");
   EXPECT_EQ(config->GetText("loglevel"), "info");
-  EXPECT_THAT(SetReply(config.get(), {{"protected-mode", "true"}}), HasSubstr("'yes' or 'no'"));
+  EXPECT_THAT(SetReply(config.get(), {{"network.read-only", "true"}}), HasSubstr("'yes' or 'no'"));
 }
 
 TEST(Config, IniCommentsNeverSwallowAPassword) {

@@ -1,3 +1,5 @@
+#include "config/environment.h"
+
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
@@ -7,7 +9,6 @@
 
 #include "config/config.h"
 #include "config/file.h"
-#include "config/loader.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::config {
@@ -85,35 +86,56 @@ TEST_F(Variables, RefusalNamesTheVariable) {
 TEST_F(Variables, ForeignOnesAreIgnored) {
   Export("KIWI_PORT", "tcp://10.0.0.1:6379");
   Export("KIWI_METRICS_PORT", "tcp://10.0.0.2:9121");
+  Export("KIWI_TLS_PORT_6380_TCP_ADDR", "10.0.0.3");
+  Export("KIWI_CTL_PASSWORD", "hush");
   for (const char* name : {"KIWI_SERVICE_HOST", "KIWI_SERVICE_PORT", "KIWI_PORT_6379_TCP_PORT",
                            "KIWI_NAME", "KIWI_ENV_KIWI_PORT", "KIWI_IMPORT_AUTH", "KIWI_CTL",
                            "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_CTL_TIMEOUT", "KIWI_"}) {
     Export(name, "1");
   }
-  const Environment environment = ReadEnvironment();
+  ErrorList errors;
+  const Environment environment = ReadEnvironment(&errors);
+  EXPECT_TRUE(errors.empty());
   EXPECT_TRUE(environment.variables.empty());
   EXPECT_THAT(environment.warnings, ::testing::IsEmpty());
 }
 
-TEST_F(Variables, MisspelledOneCausesWarning) {
-  Export("KIWI_REQUIRE_PASS", "hush");
-  EXPECT_THAT(
-      Load().value()->warnings(),
-      ::testing::Contains(::testing::EndsWith("name=KIWI_REQUIRE_PASS nearest=KIWI_REQUIREPASS")));
+TEST_F(Variables, UnknownOneThatShouldProtectStopsTheStart) {
+  for (const char* name :
+       {"KIWI_REQUIRE_PASS", "KIWI_REQUIREPAS", "KIWI_PASSWORD", "KIWI_PASSWORD_FILE", "KIWI_AUTH",
+        "KIWI_RAFT_SECERT", "KIWI_SECRET", "KIWI_ACL_FILE", "KIWI_TLS", "KIWI_TLS_PORT_NUMBER",
+        "KIWI_ENCRYPTION_KEY", "KIWI_MASTER_KEY", "KIWI_requirepass"}) {
+    Export(name, "hush");
+    EXPECT_THAT(
+        std::string(Load().status().message()),
+        ::testing::StartsWith("environment variable " + std::string(name) + ": names no option"));
+    unsetenv(name);
+  }
 }
 
 TEST_F(Variables, UnknownOneCausesWarning) {
   Export("KIWI_NOTHING_OF_THE_KIND", "hush");
   Export("KIWI_RAFT_CHECKPOINT_BYTS", "1");
-  EXPECT_THAT(ReadEnvironment().warnings,
-              ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),
+  for (const char* name :
+       {"KIWI_HOST", "KIWI_KEY_PREFIX", "KIWI_BYPASS", "KIWI_AUTHOR", "KIWI_URL"})
+    Export(name, "app");
+  EXPECT_THAT(Load().value()->warnings(),
+              ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_HOST"),
+                                       ::testing::EndsWith("name=KIWI_NOTHING_OF_THE_KIND"),
                                        ::testing::EndsWith("nearest=KIWI_RAFT_CHECKPOINT_BYTES")}));
 }
 
-TEST_F(Variables, WarningDoesNotSuggestTheFileOfASecret) {
-  Export("KIWI_NETWORK_REQUIREPASS", "hush");
-  EXPECT_THAT(ReadEnvironment().warnings,
-              ::testing::ElementsAre(::testing::EndsWith("nearest=KIWI_REQUIREPASS")));
+TEST_F(Variables, WorkWithAndWithoutTheSection) {
+  Export("KIWI_NETWORK_REQUIREPASS_FILE", Write("password", "hush\n"));
+  Export("KIWI_FSYNC", "no");
+  Export("KIWI_STORAGE_MAXMEMORY", "1Gi");
+  Export("KIWI_MAXMEMORY", "1Gi");
+  const auto config = Load().value();
+  EXPECT_EQ(config->GetText("requirepass"), "hush");
+  EXPECT_EQ(config->GetText("raft.fsync"), "no");
+  EXPECT_EQ(config->GetNumber("maxmemory"), 1 << 30);
+  Export("KIWI_MAXMEMORY", "2Gi");
+  EXPECT_THAT(std::string(Load().status().message()), ::testing::HasSubstr("another value"));
 }
 
 TEST_F(Variables, RewriteDoesNotCopyThem) {

@@ -41,8 +41,8 @@ TEST(IniFile, ErrorNamesTheLine) {
 }
 
 TEST(IniFile, KeysAndSectionsMayBeIndented) {
-  EXPECT_EQ(Shown("[raft]\nsecret = s\n  port=1\n\tprot = 2\n  [log]\n  x: 3\n  y: 4\n"),
-            "2 [raft] secret=s|3 [raft] port=1|4 [raft] prot=2|6 [log] x=3|7 [log] y=4|");
+  EXPECT_EQ(Shown("[raft]\nbind = s\n  port=1\n\tprot = 2\n  [log]\n  x: 3\n  y: 4\n"),
+            "2 [raft] bind=s|3 [raft] port=1|4 [raft] prot=2|6 [log] x=3|7 [log] y=4|");
   EXPECT_EQ(Shown("[a]\n  x =\n    db1:7101\n    YWI= \n    priority=low\n"),
             "2-5 [a] x=db1:7101 YWI= priority=low|");
 }
@@ -52,6 +52,7 @@ TEST(IniFile, AmbiguousLinesAreRefused) {
                                  "[network] requirepass = a", "= a"}) {
     EXPECT_EQ(Shown("[network]\n" + line).substr(0, 5), "! 2: ") << line;
   }
+  EXPECT_EQ(Shown("[raft]\n  secret = s\n  port = 1").substr(0, 5), "! 3: ");
 }
 
 TEST(IniFile, LineBreaksAndByteOrderMarksChangeNothing) {

@@ -101,8 +101,9 @@ TEST_F(Secrets, PartOfOneIsNoSecret) {
 
 TEST_F(Secrets, RefusalsDoNotRepeatThem) {
   for (const std::string lines :
-       {"requirepass = hush hush", "requirepass = \"hush", "port = 1\n requirepass hush",
-        "user anna on >hush ~cache:*", "requirepass = hush\nrequirepass-file = /s"}) {
+       {"requirepass = hush hush", "requirepass = \"hush", "requirepass =\xc2\xa0hush",
+        "port = 1\n requirepass hush", "user anna on >hush ~cache:*",
+        "requirepass = hush\nrequirepass-file = /s"}) {
     EXPECT_THAT(WhyRefused("[network]\n" + lines),
                 AllOf(HasSubstr("kiwi.conf:"), Not(HasSubstr("hush"))));
   }

@@ -52,7 +52,7 @@ TEST(Value, IsShownCanonically) {
 }
 
 TEST(Value, ErrorsAreWordedAsInRedis) {
-  EXPECT_EQ(Set("protected-mode", "maybe"), "! argument must be 'yes' or 'no'");
+  EXPECT_EQ(Set("appendonly", "maybe"), "! argument must be 'yes' or 'no'");
   EXPECT_EQ(Set("port", "99999"), "! argument must be between 0 and 65535 inclusive");
   EXPECT_EQ(Set("port", "1.5"), "! argument couldn't be parsed into an integer");
   EXPECT_EQ(Set("port", ""), "! argument couldn't be parsed into an integer");
