@@ -116,6 +116,22 @@ Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
           where + ". Unless it is lost, mount that folder or correct raft.log-dir, and restart"};
 }
 
+// Returns true for the directory of a development build from before 0.9, which would otherwise look
+// damaged or incomplete. The earliest of them had no label, and a database directly in the state
+// directory. The later ones wrote a label of format 1 whose body is no struct.
+bool PredatesFirstRelease(const std::string& dir) {
+  const Result<std::optional<std::string>> bytes = ReadMirrored(dir + "/" + kDataLabelFileName);
+  if (!bytes.ok()) return false;
+  if (!*bytes) {
+    return std::ranges::any_of(ListStateDirs(dir), [&dir](const std::string& name) {
+      return storage::Exists(dir + "/" + name + "/CURRENT");
+    });
+  }
+  constexpr SmallFileFormat kFirstFormat{.name = kLabelFormat.name, .magic = kLabelFormat.magic};
+  const Result<std::string_view> body = kFirstFormat.Unwrap(**bytes);
+  return body.ok() && !Decode<DataLabel>(*body);
+}
+
 }  // namespace
 
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir) {
@@ -127,7 +143,15 @@ Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& d
 }
 
 Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir) {
-  return kLabelFormat.Read<DataLabel>(dir + "/" + kDataLabelFileName, &ReadMirrored);
+  Result<std::optional<DataLabel>> label =
+      kLabelFormat.Read<DataLabel>(dir + "/" + kDataLabelFileName, &ReadMirrored);
+  if ((label.ok() && *label) || !PredatesFirstRelease(dir)) return label;
+  return Status(StatusCode::kSerialization,
+                fmt::format("a development build from before 0.9 wrote {}, and this version cannot "
+                            "read it. The data are unchanged. To move them, start that build on "
+                            "them and this version on an empty directory, and run kiwi-ctl --node "
+                            "NEW:PORT import redis://OLD:PORT (docs/guides/upgrade.md)",
+                            dir));
 }
 
 Status WriteDataLabel(const std::string& dir, const DataLabel& label) {
