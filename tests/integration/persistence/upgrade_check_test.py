@@ -36,7 +36,8 @@ def killed_after_a_checksum(start_node, args, diverges):
     return node
 
 
-@pytest.mark.parametrize("engine, encrypted", [*itertools.product(LOG_ENGINES, [False]), ("segments", True)])
+@pytest.mark.parametrize("engine, encrypted", [*itertools.product(LOG_ENGINES, [False]),
+                                               pytest.param("segments", True, marks=pytest.mark.smoke)])
 @pytest.mark.parametrize("diverges", [False, True], ids=["equal", "different"])
 def test_a_replay_that_differs_from_its_checksum_is_refused(engine, encrypted, diverges, start_node, tmp_path):
     keys = {KEY_FILE: write_keys(tmp_path / "key", new_key())} if encrypted else {}
@@ -109,3 +110,20 @@ def test_an_rdb_file_that_an_old_release_has_saved_is_the_nodes_own(version, sta
     ok(node.command("RAFT.CHECKPOINT"))
     restart_with(node, paths.kiwi_server())
     assert node.command("DBSIZE") == 0 and not node.conditions()
+
+
+@pytest.mark.suite("durability")
+def test_a_script_of_0_10_that_published_to_another_node_replays(start_cluster):
+    """Only such a script has a barrier in its record."""
+    cluster = start_cluster(binary=released("0.10"))
+    leader = cluster.leader()
+    with cluster.followers()[0].client() as subscriber:
+        ok(subscriber.command("SUBSCRIBE", "news"))
+        wait_until("the leader knows the subscriber", lambda: leader.command("PUBLISH", "news", "first") == 1)
+        ok(leader.command("EVAL", "redis.call('PUBLISH', 'news', 'second') return redis.call('INCR', 'key')", 0))
+    for node in cluster.servers:
+        node.kill()
+    for node in cluster.servers:
+        restart_with(node, paths.kiwi_server())
+    cluster.wait_serving()
+    assert [node.command("GET", "key") for node in cluster.servers] == [b"1"] * 3
