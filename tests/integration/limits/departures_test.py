@@ -1,6 +1,5 @@
 """What happens to the requests of a client that leaves, and which clients the option `timeout` closes."""
 import select
-import signal
 import socket
 import struct
 import time
@@ -32,11 +31,11 @@ def named(node, name):
 def test_commands_that_precede_a_reset_run(start_node, tls):
     node = start_node(tls=tls)
     client = named(node, "leaver")
-    node.process.send_signal(signal.SIGSTOP)
+    node.pause()
     client.send(encode("INCR", "n") * 100 + encode("MULTI") + encode("GET", "n") + encode("INCR", "n") + encode("EXEC")
                 + encode("MULTI") + encode("INCR", "n"))
     reset(client)
-    node.process.send_signal(signal.SIGCONT)
+    node.resume()
     wait_until("the client is gone", lambda: not is_connected(node, "leaver"))
     assert node.command("GET", "n") == b"101"
 
