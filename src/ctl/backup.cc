@@ -90,6 +90,7 @@ Result<BackupSummary> StoreBackup(Result<Value> reply, Client* client, storage::
   if (!reply.ok()) return Incomplete(reply.status());
   if (reply->error) return Status(StatusCode::kUnavailable, reply->text);
   if (bytes == 0) return Incomplete({StatusCode::kNetwork, "the node sent no data"});
+  KIWI_RETURN_IF_ERROR(file.Flush());
   const Result<std::optional<CheckpointReport>> contents = VerifyBackup(file.partial_path(), keys);
   KIWI_RETURN_IF_ERROR(
       contents.status().WithContext("the backup does not load, and no file was saved"));

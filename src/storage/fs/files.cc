@@ -2,7 +2,6 @@
 
 #include <fcntl.h>
 #include <linux/magic.h>
-#include <sys/file.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/vfs.h>
@@ -42,7 +41,7 @@ class GradualUnlink {
     if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
     // Do not truncate the file if a reader still has it open. The kernel frees its blocks when that
     // reader closes it.
-    if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;
+    if (TryLockFile(fd_.get(), LockMode::kExclusive) != 0) return;
     const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
     for (off_t size = stat.st_size; size > step;) {
       size -= step;
@@ -111,7 +110,7 @@ class SystemReader final : public FileReader {
   }
   // Takes a shared lock, which keeps GradualUnlink from truncating the file. Returns false if the
   // truncation has already begun.
-  bool Lock() const { return flock(fd_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK; }
+  bool Lock() const { return TryLockFile(fd_.get(), LockMode::kShared) != EAGAIN; }
   bool opened() const { return fd_.get() >= 0; }
 
   uint64_t size() const override { return size_; }

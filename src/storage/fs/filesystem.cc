@@ -59,6 +59,15 @@ Status SyncAll(const std::string& path) {
   return SyncDirectory(path);
 }
 
+// SMB enforces locks on the bytes that they cover, so lock one byte beyond the end of any file.
+int LockFarByte(int fd, LockMode mode, int command) {
+  struct flock lock{};
+  lock.l_type = mode == LockMode::kShared ? F_RDLCK : F_WRLCK;
+  lock.l_start = off_t{1} << 62;
+  lock.l_len = 1;
+  return fcntl(fd, command, &lock) == 0 ? 0 : errno;
+}
+
 bool IsNamed(int fd, const std::string& path) {
   struct stat opened{};
   struct stat named{};
@@ -252,6 +261,8 @@ Status SyncForeignFile(const std::string& path) {
   return {};
 }
 
+int TryLockFile(int fd, LockMode mode) { return LockFarByte(fd, mode, F_OFD_SETLK); }
+
 Status LockDirectory(const std::string& path, Descriptor* lock) {
   lock->Reset(open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   return lock->get() >= 0 && flock(lock->get(), LOCK_EX) == 0 ? Status() : FileError("lock", path);
@@ -368,10 +379,11 @@ Status NewFile::CreatePartial() {
     if (fd_.get() < 0 && errno == ENOENT) continue;
     if (fd_.get() < 0) return FileError("remove", partial_);
     // On a file system without locks, concurrent writers go undetected.
-    if (flock(fd_.get(), (created ? LOCK_SH : LOCK_EX) | (replaces_ ? 0 : LOCK_NB)) != 0) {
-      if (errno == EWOULDBLOCK) return {StatusCode::kBusy, path_ + " is being written already"};
-      if (errno == EINTR) continue;
-    }
+    const int error = LockFarByte(fd_.get(), created ? LockMode::kShared : LockMode::kExclusive,
+                                  replaces_ ? F_OFD_SETLKW : F_OFD_SETLK);
+    if (error == EAGAIN || (error == EACCES && !created && !replaces_))
+      return {StatusCode::kBusy, path_ + " is being written already"};
+    if (error == EINTR) continue;
     // Retry if another writer renamed or removed the file before we got the lock.
     if (!IsNamed(fd_.get(), partial_)) continue;
     if (created) return {};
@@ -384,10 +396,15 @@ Status NewFile::Append(std::string_view bytes) {
   return WriteAll(fd_.get(), bytes, partial_);
 }
 
+Status NewFile::Flush() {
+  KIWI_RETURN_IF_ERROR(SyncFile(fd_.get(), partial_));
+  // The file system sees the close of a duplicate, and the lock stays.
+  const int duplicate = fcntl(fd_.get(), F_DUPFD_CLOEXEC, 0);
+  return duplicate >= 0 && close(duplicate) == 0 ? Status() : WriteError("write", partial_);
+}
+
 Status NewFile::Commit() {
   KIWI_RETURN_IF_ERROR(SyncFile(fd_.get(), partial_));
-  const char* const from = partial_.c_str();
-  const char* const to = path_.c_str();
   if (replaces_) {
     const bool existed = Exists(path_);
     if (const Status renamed = RenameOver(partial_, path_); !renamed.ok()) {
@@ -396,13 +413,11 @@ Status NewFile::Commit() {
       return {renamed.code(), std::string(renamed.message()) +
                                   "; the file system has deleted it, so rename " + partial_};
     }
-  } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
-    // Fall back to link(2) on a file system without RENAME_NOREPLACE. link(2) cannot be the
-    // default, because some file systems lack hard links.
-    if (errno == EEXIST || link(from, to) != 0) {
-      return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
-    }
-    unlink(from);
+  } else {
+    // The lock keeps other writers from creating the file in between. RENAME_NOREPLACE and link(2)
+    // would also exclude other programs, but FUSE mounts of buckets have neither.
+    if (Exists(path_)) return AlreadyExists(path_);
+    if (rename(partial_.c_str(), path_.c_str()) != 0) return WriteError("create", path_);
   }
   fd_.Reset();
   return SyncDirectory(ParentPath(path_));

@@ -98,6 +98,10 @@ Status ConfirmSync(const std::string& directory);
 // Syncs the contents and the name of a file that another program has written. Tolerates pipes,
 // symbolic links and read-only mounts.
 Status SyncForeignFile(const std::string& path);
+enum class LockMode : uint8_t { kShared, kExclusive };
+// Takes an advisory lock that lasts until `fd` is closed. Unlike flock, it hinders no read or write
+// on an SMB share. Returns 0 or an errno, which is EAGAIN or EACCES after a conflict.
+int TryLockFile(int fd, LockMode mode);
 // Takes an exclusive flock on the directory, waiting if necessary. The lock is held until *lock is
 // closed.
 Status LockDirectory(const std::string& path, Descriptor* lock);
@@ -139,8 +143,10 @@ class NewFile {
   // not assign that owner or group, copies as much of the rest as is safe and returns an error.
   Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes);
+  // Ends the appending, so that partial_path() can be read. Some FUSE mounts store a file only now.
+  Status Flush();
   Status Commit();
-  // Returns the path at which the appended bytes can be read until Commit.
+  // Returns the path that the file has until Commit.
   const std::string& partial_path() const { return partial_; }
 
  private:

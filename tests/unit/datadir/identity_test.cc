@@ -109,9 +109,9 @@ TEST_F(IdentityTest, FailedTokenDoesNotDisplaceTheQuarantine) {
 }
 
 TEST_F(IdentityTest, LogOfAnotherNodeIsLeftAlone) {
-  testing::Touch(dir_.Child("fast/1.foreign"));
+  testing::Touch(dir_.Child("fast/1.segment"));
   ASSERT_TRUE(ClearForToken(place_, Pending(kNewDisk)).ok());
-  EXPECT_TRUE(Has("fast/1.foreign"));
+  EXPECT_TRUE(Has("fast/1.segment"));
   EXPECT_EQ(ClaimData(place_).status().code(), StatusCode::kConfig);
 }
 

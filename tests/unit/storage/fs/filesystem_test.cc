@@ -1,7 +1,9 @@
 // `make verify SUITE=durability` tests these functions under power cuts.
 #include "storage/fs/filesystem.h"
 
+#include <fcntl.h>
 #include <gtest/gtest.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -68,6 +70,24 @@ TEST_F(FilesystemTest, ANewFileDisturbsNeitherAnotherWriterNorItsResult) {
   ASSERT_TRUE(first.Commit().ok());
   EXPECT_EQ(CreateFile(file_, "third").code(), StatusCode::kInvalidArgument);
   EXPECT_EQ(Content(file_), "first");
+}
+
+TEST_F(FilesystemTest, ANewFileDoesNotReplaceOneThatHasAppearedMeanwhile) {
+  NewFile late(file_);
+  ASSERT_TRUE(late.Create().ok());
+  testing::Touch(file_);
+  EXPECT_EQ(late.Commit().code(), StatusCode::kInvalidArgument);
+}
+
+// SMB would enforce such a lock, even against its holder.
+TEST_F(FilesystemTest, NeitherWritersNorReadersLockTheContentOfAFile) {
+  NewFile file(file_);
+  ASSERT_TRUE(file.Create().ok() && file.Append("content").ok() && file.Flush().ok());
+  const auto reader = (*OpenFiles(dir_.path(), nullptr))->Open(FileName(partial_));
+  const Descriptor other(open(partial_.c_str(), O_RDWR | O_CLOEXEC));
+  EXPECT_EQ(flock(other.get(), LOCK_EX | LOCK_NB), 0);
+  EXPECT_EQ(lockf(other.get(), F_TLOCK, off_t{1} << 50), 0);
+  EXPECT_EQ(TryLockFile(other.get(), LockMode::kExclusive), EAGAIN);
 }
 
 TEST_F(FilesystemTest, AFinishedFileCannotPassForAnUnfinishedOne) {
