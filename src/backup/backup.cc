@@ -8,6 +8,8 @@
 #include "backup/cluster_archive.h"
 #include "base/function_ref.h"
 #include "base/log.h"
+#include "commands/acl/file_record.h"
+#include "commands/shared_state.h"
 #include "datadir/identity.h"
 #include "request/engine.h"
 #include "storage/fs/filesystem.h"
@@ -16,6 +18,19 @@ namespace kiwi::backup {
 namespace {
 
 constexpr size_t kPieceBytes = size_t{1} << 20;
+
+// Gives a clone the users of its own configuration in place of those of the source's. The default
+// user stays unless `configured` defines it, and all users stay if `configured` is null.
+void SetUsersOfClone(const acl::AclUserTable* configured, keyspace::Metadata& metadata) {
+  metadata.Set(acl::kPasswordFileItem, "");
+  if (configured == nullptr) return acl::ForgetFiles(metadata);
+  acl::AclUserTable users = *configured;
+  users.try_emplace(std::string(acl::kDefaultUser),
+                    acl::UserInMetadata(metadata, acl::kDefaultUser)->rules);
+  commands::ApplyUserChange(acl::MakeUsersCommand(acl::kFileUsersCommand, users), metadata);
+  // The clone's feature level is not known yet, so its leader begins the record.
+  metadata.Remove(acl::kFileRecordItem);
+}
 
 Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& source,
                   const acl::AclUserTable* users, const std::string& path, Clock* clock) {
@@ -29,13 +44,7 @@ Status WriteClone(const datadir::DataDirOptions& options, const RestoreSource& s
     KIWI_LOG(kWarn, "the source holds only some slots slots=\"{}\"", merged.slots.ToString());
   Image& image = merged.image;
   image.MakeClone();
-  if (users != nullptr) {
-    const std::vector<std::string> args = acl::MakeUsersCommand(acl::kFileUsersCommand, *users);
-    std::string unused;
-    resp::ReplyWriter reply(&unused, 2);
-    acl::ApplyUsersCommand(image.keyspace().metadata(),
-                           std::vector<std::string_view>(args.begin(), args.end()), reply);
-  }
+  SetUsersOfClone(users, image.keyspace().metadata());
   KIWI_RETURN_IF_ERROR(image.Save(path, options.keys));
   KIWI_LOG(kInfo, "backup restored path={} index={} term={}", source.path, image.host().meta.index,
            image.host().meta.term);

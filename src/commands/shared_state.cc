@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
+#include "commands/acl/file_record.h"
 #include "commands/acl/rules.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
@@ -484,6 +485,12 @@ constexpr CommandSpec kSharedStateCommands[] = {
     Spec(acl::kPasswordFileCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
           "Replaces the default user's password if its file has changed."}),
+    Spec(acl::kRecordUsersCommand, ChangeUsers, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Records how the configuration files define the ACL users."}),
+    Spec(acl::kChangeUsersCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Applies the ACL users that have changed in the files of all voters."}),
     Spec(kConfigCommand, Shared<ChangeSettings>, -1, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the number of settings",
           "Changes settings that are equal on all nodes."},
@@ -592,7 +599,7 @@ bool HoldsOnlyConfiguration(const Metadata& metadata) {
              (user == acl::kDefaultUser && *item.second == acl::EncodeUser(acl::OpenUser()));
     }
     return name == kConfiguredSettingsItem || name == acl::kNamesInFile ||
-           name == acl::kPasswordFileItem;
+           name == acl::kPasswordFileItem || name == acl::kFileRecordItem;
   });
 }
 

@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <tuple>
@@ -36,7 +37,7 @@ struct EventRule {
 
   bool Valid() const { return length_max > 0 && length_max <= INT32_MAX; }
   static auto Fields(auto& r) {
-    return std::tie(r.db, r.stream, r.prefix, r.events, r.length_max, r.values);
+    return std::tie(r.db, r.stream, r.prefix, r.events, r.length_max, r.values, r.author);
   }
 
   uint32_t db = 0;
@@ -45,12 +46,14 @@ struct EventRule {
   std::vector<std::string> events;  // Empty: those of the class A of notify-keyspace-events.
   uint64_t length_max = 0;
   bool values = false;  // An entry for an expired string has its value.
+  // The ACL user who has added the rule. Absent if that happened below kLevelOfVersion14.
+  std::optional<std::string> author = {};
 };
 
 // The events that a rule has lost on this shard since the last EVENTS RESET. It is a metadata item,
 // so that it outlasts restarts and failovers.
 struct EventLoss {
-  enum class Reason : uint8_t { kMemory, kLargeWrite, kDeleted, kAppendFailed };
+  enum class Reason : uint8_t { kMemory, kLargeWrite, kDeleted, kAppendFailed, kStopped };
 
   static std::string ItemName(uint32_t db, std::string_view stream);
   static EventLoss Read(const Metadata& metadata, uint32_t db, std::string_view stream);

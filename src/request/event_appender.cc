@@ -7,9 +7,11 @@
 #include <utility>
 
 #include "base/text.h"
+#include "commands/acl/users.h"
 #include "commands/core/budget.h"
 #include "commands/core/expiry_args.h"
 #include "commands/core/handler_call.h"
+#include "commands/keys/events.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/stream_value.h"
@@ -35,6 +37,8 @@ std::string_view ExplainLoss(EventLoss::Reason reason) {
       return "one write raised too many";
     case EventLoss::Reason::kDeleted:
       return "it was deleted or moved";
+    case EventLoss::Reason::kStopped:
+      return "its rule was stopped";
     case EventLoss::Reason::kAppendFailed:
       break;
   }
@@ -70,10 +74,26 @@ std::string EventAppender::fault() const {
   return losses;
 }
 
+std::string EventAppender::DescribeStopped() const {
+  std::string stopped;
+  for (const EventRule& rule : keyspace::ReadEventRules(keyspace_.metadata())) {
+    const std::string_view why = commands::WhyRuleIsStopped(keyspace_.metadata(), rule);
+    if (why.empty()) continue;
+    stopped += fmt::format(
+        "{}the rule that {} added for the stream {} of database {} is stopped, because {}",
+        stopped.empty() ? "" : "; ", Printable(rule.author.value_or(""), 64),
+        Printable(rule.stream, 64), rule.db, why);
+  }
+  return stopped;
+}
+
 bool EventAppender::Begin(keyspace::StripeSet own, const keyspace::AccessContext& access) {
   if (own.empty()) return false;
   importing_ = keyspace_.import_id() != 0;
-  list_ = rules_.list();
+  if (list_ != rules_.list()) {
+    list_ = rules_.list();
+    verdicts_.assign(list_->size(), std::nullopt);
+  }
   access_ = access;
   access_.hashed_key = nullptr;
   pending_.resize(list_->size());
@@ -218,11 +238,28 @@ void EventAppender::End() {
   keyspace_.set_event_listener(nullptr);
   for (size_t i = 0; i < list_->size(); ++i) {
     Pending& pending = pending_[i];
-    if (is_due(i)) Append((*list_)[i], pending);
+    const bool due = is_due(i);
+    if (due && IsStopped(i)) {
+      EventLoss::Add(keyspace_.metadata(), (*list_)[i], pending.events.size() + pending.trimmed,
+                     EventLoss::Reason::kStopped);
+    } else if (due) {
+      Append((*list_)[i], pending);
+    }
     pending.events.clear();
     pending.bytes = pending.trimmed = pending.entries_added = pending.unacknowledged = 0;
   }
   queued_bytes_ = 0;
+}
+
+bool EventAppender::IsStopped(size_t rule) {
+  const EventRule& checked = (*list_)[rule];
+  if (!checked.author) return false;
+  const keyspace::Metadata& metadata = keyspace_.metadata();
+  keyspace::Metadata::Text author = metadata.Find(std::string(acl::kUserItems) + *checked.author);
+  std::optional<Verdict>& verdict = verdicts_[rule];
+  if (!verdict || verdict->author != author)
+    verdict = Verdict{std::move(author), !commands::WhyRuleIsStopped(metadata, checked).empty()};
+  return verdict->stopped;
 }
 
 // The stream itself holds the sequence, which therefore migrates and is backed up with it. So a

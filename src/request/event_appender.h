@@ -16,7 +16,7 @@
 
 namespace kiwi::request {
 
-// Only the applier may use it, except for fault().
+// Only the applier may use it, except for fault() and DescribeStopped().
 class EventAppender final : private keyspace::EventListener {
  public:
   // `keyspace` must outlive the appender.
@@ -39,6 +39,8 @@ class EventAppender final : private keyspace::EventListener {
 
   // Describes the events that the rules have lost, or returns an empty string.
   std::string fault() const;
+  // Describes the rules whose authors have lost their rights, or returns an empty string.
+  std::string DescribeStopped() const;
 
  private:
   struct Event {
@@ -60,6 +62,11 @@ class EventAppender final : private keyspace::EventListener {
     uint64_t unacknowledged = 0;
     keyspace::StreamId last_id;
   };
+  // A result of commands::WhyRuleIsStopped, valid while the author's metadata item is `author`.
+  struct Verdict {
+    keyspace::Metadata::Text author;
+    bool stopped = false;
+  };
 
   bool Begin(keyspace::StripeSet own, const keyspace::AccessContext& access);
   void End();
@@ -80,6 +87,7 @@ class EventAppender final : private keyspace::EventListener {
   void Remember(size_t rule, const keyspace::Object* stream);
   // Returns the last number in the rule's sequence, after restoring it if necessary.
   uint64_t ResumeSequence(const keyspace::EventRule& rule, const Pending& pending);
+  bool IsStopped(size_t rule);
   void Append(const keyspace::EventRule& rule, const Pending& pending);
   // Returns how many events it has appended. `sequence` is the number of the previous one.
   size_t AddEntries(const keyspace::EventRule& rule, const std::deque<Event>& events,
@@ -94,6 +102,7 @@ class EventAppender final : private keyspace::EventListener {
 
   keyspace::Keyspace& keyspace_;
   const keyspace::EventRules& rules_;
+  std::vector<std::optional<Verdict>> verdicts_;  // By rule of list_.
 
   // These describe the current record.
   keyspace::EventRules::List list_;

@@ -107,7 +107,9 @@ Status RewriteFile(Context& ctx) {
   const auto wait = LongWaitIfSharded(ctx);
   config::Config& config = *ctx.server->config;
   KIWI_RETURN_IF_ERROR(config.Rewrite());
-  if (config.GetText("aclfile").empty()) ctx.server->configured_users->NoteFilesInForce();
+  if (!config.GetText("aclfile").empty()) return {};
+  ctx.server->configured_users->NoteFilesInForce();
+  ctx.server->configured_users->RecordSavedFile(ctx);
   return {};
 }
 

@@ -78,8 +78,8 @@ constexpr health::Kind kCertificateExpiring = {
     "replace the files, and the node loads them without a restart"};
 constexpr health::Kind kUsersNotInForce = {
     "users-not-in-force", Severity::kWarning, kNoEffect,
-    "if requirepass-file has changed, restart the remaining voters; otherwise apply the change "
-    "with ACL LOAD, ACL SETUSER or CONFIG SET requirepass, or correct the file"};
+    "restart all voters with the same files, apply the change with ACL LOAD, ACL SETUSER or "
+    "CONFIG SET requirepass, or correct the file"};
 constexpr health::Kind kSettingsNotInForce = {
     "settings-not-in-force", Severity::kWarning, kNoEffect,
     "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "
@@ -87,6 +87,9 @@ constexpr health::Kind kSettingsNotInForce = {
 constexpr health::Kind kEventsLost = {"events-lost", Severity::kDegraded, kNoEffect,
                                       "remove the cause, make up for the missing events, and run "
                                       "EVENTS RESET STREAM on this node"};
+constexpr health::Kind kEventsStopped = {
+    "events-stopped", Severity::kDegraded, kNoEffect,
+    "restore the author's rights, repeat EVENTS ADD as another user, or run EVENTS DEL STREAM"};
 constexpr health::Kind kEventsBacklog = {
     "events-backlog", Severity::kWarning, kNoEffect,
     "find the consumer group with XINFO GROUPS, and start its workers or destroy it"};
@@ -260,6 +263,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kSaveFailed,
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
   out.Check(kEventsLost, parts_.engine->applier().events().fault());
+  out.Check(kEventsStopped, parts_.engine->applier().events().DescribeStopped());
   out.Check(kEventsBacklog, parts_.event_trimmer.DescribeBacklog(), {.after_ms = 1000});
   out.Check(kFaultInjected, parts_.hooks.faults ? parts_.hooks.faults->Describe() : "");
   parts_.search.CheckConditions(out);

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "cluster/shards/log/shard_state.h"
+#include "commands/acl/file_record.h"
 #include "commands/shared_state.h"
 
 namespace kiwi::recovery {
@@ -128,6 +129,17 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
   KIWI_RETURN_IF_ERROR(CheckSlots(request, context->slots[index], start.slots));
   KIWI_ASSIGN_OR_RETURN(plan.record.commands,
                         PlanFirstCommands(nodes, *context, plan.record.membership, start));
+  // Nodes whose configuration says nothing about users, such as standbys, must not remove those
+  // that the files of the lost nodes defined.
+  const raft::Membership& group = plan.record.membership;
+  const auto sets_users = [](const identity::Surveyed& node) {
+    return node.view->peers.sets_users;
+  };
+  if (!job.automatic && group.shard == shards::kFirstShard &&
+      group.FeatureLevel() >= keyspace::kLevelOfVersion14 &&
+      std::ranges::none_of(plan.initial_members, sets_users)) {
+    plan.record.commands.push_back(acl::MakeRecordUsersCommand(acl::RecordMode::kForget, {}));
+  }
   if (!job.automatic || request.source != Source::kNothing || start.users == nullptr) return {};
 
   // A cache that heals by itself must work without an operator. Shards share these anyway.

@@ -5,10 +5,12 @@
 #include <algorithm>
 #include <map>
 #include <optional>
+#include <set>
 #include <tuple>
 #include <utility>
 
 #include "base/fields.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
 #include "keyspace/slot_states.h"
@@ -76,7 +78,22 @@ struct NodeSettings {
   KeyspaceOptions now;
   bool derives_growth_limit = false;
   std::string password_file_hash;
+  std::vector<uint64_t> user_changes;  // See DigestsOf.
 };
+
+uint64_t DigestOfChange(uint64_t serial, const std::string& user, const std::string& item) {
+  return Checksum64(Encode(serial) + Encode(user) + item);
+}
+
+// Returns the DigestOfChange of each change, in ascending order.
+std::vector<uint64_t> DigestsOf(const acl::FileChanges& changes) {
+  std::vector<uint64_t> digests;
+  digests.reserve(changes.items.size());
+  for (const auto& [user, item] : changes.items)
+    digests.push_back(DigestOfChange(changes.serial, user, item));
+  std::ranges::sort(digests);
+  return digests;
+}
 
 // NodeSettings as sent to peers. The fields come from commands::EncodeSettings.
 struct SettingsAnnouncement {
@@ -84,9 +101,11 @@ struct SettingsAnnouncement {
   std::string now;
   bool derives_growth_limit = false;
   std::string password_file_hash;
+  std::vector<uint64_t> user_changes;
 
   static auto Fields(auto& a) {
-    return std::tie(a.at_start, a.now, a.derives_growth_limit, a.password_file_hash);
+    return std::tie(a.at_start, a.now, a.derives_growth_limit, a.password_file_hash,
+                    a.user_changes);
   }
 };
 
@@ -97,7 +116,7 @@ std::optional<NodeSettings> DecodeAnnouncement(std::string_view encoded) {
   const auto now = commands::DecodeSettings(announcement->now);
   if (!at_start || !now) return std::nullopt;
   return NodeSettings{*at_start, *now, announcement->derives_growth_limit,
-                      announcement->password_file_hash};
+                      announcement->password_file_hash, announcement->user_changes};
 }
 
 }  // namespace
@@ -112,11 +131,22 @@ struct ClusterConfig::SettingsView {
   // Has nullopt for a voter that is not connected.
   std::map<raft::NodeId, std::optional<NodeSettings>> voters;
   std::vector<std::string> password_write;  // Empty if this node's password file is recorded.
+  bool has_peers = false;
 
   bool AllHavePasswordFile(const std::string& hash) const {
     return std::ranges::all_of(voters, [&hash](const auto& voter) {
       return voter.second && voter.second->password_file_hash == hash;
     });
+  }
+
+  // Returns the voters that are not known to have this change of a user in their files.
+  std::vector<raft::NodeId> Lacking(uint64_t change) const {
+    std::vector<raft::NodeId> ids;
+    for (const auto& [id, settings] : voters) {
+      if (!settings || !std::ranges::binary_search(settings->user_changes, change))
+        ids.push_back(id);
+    }
+    return ids;
   }
 
   // If all voters derive the limit from their containers, gives them that of the smallest one.
@@ -283,11 +313,12 @@ std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
   // file's.
   const bool had_file = recorded != nullptr
                             ? !recorded->empty()
-                            : configured && acl::CameFromFile(metadata, acl::kDefaultUser);
-  // Removing the option removes the file's password, but not one that a command has set.
-  const bool outlives_file = had_file && recorded != nullptr && !configured &&
-                             present.passwords != std::vector<std::string>{*recorded};
-  if (outlives_file || (had_file && !hash.empty()))
+                            : configured && acl::CameFromFile(metadata, acl::kDefaultUser) &&
+                                  metadata.Find(acl::kFileRecordItem) == nullptr;
+  const bool outlives_file = had_file && !configured;
+  // Removing the default user from the files must not open the server.
+  const bool removed = !configured && acl::CameFromFile(metadata, acl::kDefaultUser);
+  if (removed || (had_file && !hash.empty() && !present.nopass))
     wanted[std::string(acl::kDefaultUser)] = present;
 
   std::vector<std::vector<std::string>> writes;
@@ -316,10 +347,12 @@ void ClusterConfig::ApplyUsers() {
 
 void ClusterConfig::Maintain() {
   configured_users_.ReleaseIfReplicated();
+  FindUserChanges();
   if (exchange_ != nullptr) {
     exchange_->Announce(Encode(SettingsAnnouncement{
         commands::EncodeSettings(started_with_), commands::EncodeSettings(ReadConfiguredSettings()),
-        !config_.IsExplicit(kGrowthLimitOption), configured_users_.password_file_hash()}));
+        !config_.IsExplicit(kGrowthLimitOption), configured_users_.password_file_hash(),
+        DigestsOf(user_changes_)}));
   }
   if (step_ == Step::kCompare && !users_compared_) CompareUsers();
   if (users_compared_) MaintainSettings();
@@ -336,6 +369,7 @@ void ClusterConfig::CompareUsers() {
     if (!lock.held()) return;  // The next call tries again.
     if (acl::UsersAreSettled(engine_.keyspace().metadata())) {
       ReportUsers();
+      serial_at_start_ = acl::FindFileChanges(engine_.keyspace().metadata(), {}).serial;
       users_compared_ = true;
       return;
     }
@@ -370,11 +404,52 @@ void ClusterConfig::ProposeFirstUsers() {
   engine_.node().Kick(request::ThreadMayBlock());
 }
 
+acl::AclUserTable ClusterConfig::UsersOfFiles() const {
+  acl::AclUserTable users = configured_users_.table();
+  if (!configured_users_.password_file_hash().empty()) users.erase(std::string(acl::kDefaultUser));
+  return users;
+}
+
+void ClusterConfig::FindUserChanges() {
+  if (!serial_at_start_) return;
+  const keyspace::Metadata& metadata = engine_.keyspace().metadata();
+  if (auto record = metadata.Find(acl::kFileRecordItem); record != file_record_) {
+    file_record_ = std::move(record);
+    user_changes_ = acl::FindFileChanges(metadata, UsersOfFiles());
+  }
+  if (user_changes_.serial != *serial_at_start_ || configured_users_.table_outdated())
+    user_changes_.items.clear();
+}
+
+std::vector<std::string> ClusterConfig::PlanUsers(const SettingsView& view) const {
+  if (!view.has_peers || view.feature_level < keyspace::kLevelOfVersion14) return {};
+  const keyspace::Metadata& metadata = engine_.keyspace().metadata();
+  if (metadata.Find(acl::kFileRecordItem) == nullptr) {
+    return acl::MakeRecordUsersCommand(acl::RecordMode::kFirst,
+                                       acl::InferAgreedUsers(metadata, UsersOfFiles()));
+  }
+  std::vector<std::string> write;
+  for (const auto& [user, item] : user_changes_.items) {
+    if (view.Lacking(DigestOfChange(user_changes_.serial, user, item)).empty())
+      write.insert(write.end(), {user, item});
+  }
+  if (!write.empty()) {
+    write.insert(write.begin(),
+                 {std::string(acl::kChangeUsersCommand), std::to_string(user_changes_.serial)});
+  }
+  return write;
+}
+
 std::string ClusterConfig::DescribePendingUsers() const {
   const std::vector<std::string> names = configured_users_.Unapplied();
   if (names.empty()) return {};
+  MutexLock lock(mu_);
+  const std::string& awaited = voters_awaited_by_users_;
   return fmt::format(
-      "the passwords or rules in force differ from this node's configuration for the ACL user{} {}",
+      "{}the passwords or rules in force differ from this node's configuration for the ACL user{} "
+      "{}",
+      awaited.empty() ? ""
+                      : "a change waits for a restart of " + awaited + " with the same files; ",
       names.size() == 1 ? "" : "s", fmt::join(names, ", "));
 }
 
@@ -398,7 +473,8 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
     view.in_force = engine_.keyspace().options();
     view.agreed = commands::RecordedSettings(engine_.keyspace().metadata());
     // ApplyUsers serves a node without peers.
-    if (membership.members.size() > 1 || engine_.keyspace().slots().sharded()) {
+    view.has_peers = membership.members.size() > 1 || engine_.keyspace().slots().sharded();
+    if (view.has_peers) {
       view.password_write = acl::MakePasswordFileCommand(engine_.keyspace().metadata(),
                                                          configured_users_.password_file_hash());
     }
@@ -412,7 +488,7 @@ std::optional<ClusterConfig::SettingsView> ClusterConfig::ViewSettings(MayBlock 
     view.voters[id] =
         id == engine_.node().id()
             ? NodeSettings{started_with_, view.configured, !config_.IsExplicit(kGrowthLimitOption),
-                           configured_users_.password_file_hash()}
+                           configured_users_.password_file_hash(), DigestsOf(user_changes_)}
             : DecodeAnnouncement(received[id]);
   }
   if (view.agreed && !config_.IsExplicit(kGrowthLimitOption)) view.AgreeOnGrowthLimit();
@@ -425,6 +501,8 @@ std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
   if (!view.password_write.empty() &&
       view.AllHavePasswordFile(configured_users_.password_file_hash()))
     return SettingsChange{.write = {}, .record = view.password_write};
+  if (std::vector<std::string> users = PlanUsers(view); !users.empty())
+    return SettingsChange{.write = {}, .record = std::move(users)};
   // Without a metadata item, a value in force may stem from a CONFIG SET, so no configured value is
   // new.
   if (!view.agreed)
@@ -485,7 +563,15 @@ void ClusterConfig::MaintainSettings() {
   if (!view) return;
   {
     std::string description = Describe(*view);
+    std::set<raft::NodeId> ids;
+    for (const uint64_t change : DigestsOf(user_changes_)) {
+      for (const raft::NodeId id : view->Lacking(change)) ids.insert(id);
+    }
+    std::string awaited;
+    if (view->decides && !ids.empty())
+      awaited = engine_.node().membership().NamesOf(std::vector(ids.begin(), ids.end()));
     MutexLock lock(mu_);
+    voters_awaited_by_users_ = std::move(awaited);
     pending_settings_ = std::move(description);
   }
   if (step != Step::kCompare && step != Step::kDone) return;
@@ -501,6 +587,10 @@ void ClusterConfig::ProposeChange(SettingsChange change) {
   // Without a previous hash, the command only records the file.
   if (change.record.front() == acl::kPasswordFileCommand && change.record.size() > 2)
     KIWI_LOG(kInfo, "requirepass-file has changed on all voters, applying the change");
+  if (change.record.front() == acl::kChangeUsersCommand) {
+    for (size_t i = 2; i < change.record.size(); i += 2)
+      KIWI_LOG(kInfo, "all voters have a new definition of an ACL user user={}", change.record[i]);
+  }
   const auto propose = [this](const std::vector<std::string>& args,
                               request::InternalWrite::Done done) {
     request::InternalWrite::Propose(engine_.node(), scheduler::Priority::kHigh, 0, args,

@@ -10,11 +10,12 @@
 // - A derived default never replaces the value of a CONFIG SET. The default of apply-growth-limit
 //   is that of the voter with the smallest container.
 // - While one configured setting needs a higher feature level, all new values wait for that level.
-// - The password in requirepass-file follows the rule for settings, and replaces only the default
-//   user's passwords. A cluster keeps its password when the file is removed.
-// - Otherwise, only commands change the users. If members applied the users in their files,
-//   starting one with an old file would revive revoked users. A node without peers does apply its
-//   users at every start. In a sharded cluster, even a shard's only node counts as having peers.
+// - The definition of each ACL user follows the rule for settings (commands/acl/file_record.h). So
+//   does the password in requirepass-file, which has a record of its own because it works at every
+//   feature level.
+// - A node without peers applies its users at every start, as Redis does. In a sharded cluster,
+//   even a shard's only node counts as having peers.
+// - The default user stays as it is when the files stop defining it.
 //
 // If a cluster starts empty with several nodes, the first leader puts the settings and users into
 // its first entry, so that no request runs under the defaults. Any other new cluster has settings
@@ -34,6 +35,7 @@
 #include "base/status.h"
 #include "cluster/settings/settings_exchange.h"
 #include "commands/acl/file.h"
+#include "commands/acl/file_record.h"
 #include "commands/core/command.h"
 #include "config/config.h"
 #include "keyspace/settings.h"
@@ -76,8 +78,9 @@ class ClusterConfig final : private raft::ReadWaiter {
   // configuration has never mentioned does not count. The text is as old as the last Maintain.
   std::string DescribePendingSettings() const KIWI_EXCLUDES(mu_);
   // Returns a sentence, without a period, that names the ACL users whose definition or password in
-  // this node's configuration is not in force, or an empty string. Never quotes a password.
-  std::string DescribePendingUsers() const;
+  // this node's configuration is not in force, and the voters that a change still waits for.
+  // Returns an empty string if there is none. Never quotes a password.
+  std::string DescribePendingUsers() const KIWI_EXCLUDES(mu_);
 
  private:
   enum class Step : uint8_t { kAsk, kWait, kCompare, kDone };
@@ -104,6 +107,13 @@ class ClusterConfig final : private raft::ReadWaiter {
   // lock.
   void ReportUsers();
   void ProposeFirstUsers();
+  // Returns the configured users, except for a default user that requirepass-file defines.
+  acl::AclUserTable UsersOfFiles() const;
+  // Brings user_changes_ up to date.
+  void FindUserChanges();
+  // Returns the write that applies the changed users on which all voters agree, or that begins the
+  // record of the files. Returns no words if there is nothing to do.
+  std::vector<std::string> PlanUsers(const SettingsView& view) const;
 
   // Returns the settings with which this node would start now.
   keyspace::KeyspaceOptions ReadConfiguredSettings() const;
@@ -130,7 +140,12 @@ class ClusterConfig final : private raft::ReadWaiter {
   bool users_compared_ = false;  // Also implies that the node has caught up once.
   // Set once the keyspace has refused a new value. The node tries again after its next start.
   std::atomic<bool> refused_{false};
+  // The serial number of the record of the files when this node caught up. Absent until then.
+  std::optional<uint64_t> serial_at_start_;
+  keyspace::Metadata::Text file_record_;  // The text from which user_changes_ was found.
+  acl::FileChanges user_changes_;         // Has no items once this node's files are outdated.
   mutable Mutex mu_;
+  std::string voters_awaited_by_users_ KIWI_GUARDED_BY(mu_);
   std::string pending_settings_ KIWI_GUARDED_BY(mu_);
 };
 

@@ -205,15 +205,20 @@ void Load(Context& ctx) {
   if (std::ranges::any_of(*loaded, has_priority) && !CheckPrioritiesAreKnown(ctx)) return;
   acl::AclUsers& users = *ctx.server->users;
   const std::vector<acl::AclUserRef> before = users.All();
+  ctx.server->configured_users->NoteTableOutdated();
   if (!ChangeUsers(ctx, acl::MakeUsersCommand(acl::kReplaceUsersCommand, *loaded))) return;
   if (loaded->contains(acl::kDefaultUser)) users.ReleaseDefault();
   ctx.server->configured_users->NoteFilesInForce();
   AuditLoad(ctx, before);
+  ctx.server->configured_users->RecordSavedFile(ctx);
 }
 
 void AclSave(Context& ctx) {
-  ReplyFileStatus(ctx, ctx.server->configured_users->SaveFile(
-                           [&ctx](const auto& write) { return RecordFile(ctx, write); }));
+  acl::ConfiguredUsers& configured = *ctx.server->configured_users;
+  const Status saved =
+      configured.SaveFile([&ctx](const auto& write) { return RecordFile(ctx, write); });
+  if (saved.ok()) configured.RecordSavedFile(ctx);
+  ReplyFileStatus(ctx, saved);
 }
 
 // --- permissions ---

@@ -14,6 +14,8 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "base/text_file.h"
+#include "commands/acl/file_record.h"
+#include "commands/core/server_view.h"
 #include "config/config.h"
 #include "config/file.h"
 #include "storage/fs/filesystem.h"
@@ -91,6 +93,15 @@ AclUserRules DefaultUserOf(const UserOptions& options) {
   for (const std::string& rule : PasswordRules(options.password))
     (void)ApplyAclRule(rule, options.context, &user);  // These rules are always valid.
   return user;
+}
+
+// Gives requirepass to a default user that is defined without a password. Redis ignores the option
+// in that case, which leaves the server open to everybody.
+void CloseOpenDefault(const UserOptions& options, AclUserTable* users) {
+  const auto user = users->find(kDefaultUser);
+  if (options.password.empty() || user == users->end() || !user->second.nopass) return;
+  user->second.nopass = false;
+  user->second.passwords = {HashPassword(options.password)};
 }
 
 std::string PasswordFileHash(const config::Config& config, const AclUserTable& users) {
@@ -222,8 +233,10 @@ std::optional<config::Conflict> FindConflict(const UserOptions& options) {
   return config::Conflict{"aclfile", "there are `user` lines as well", "one of the two"};
 }
 
-Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
-  const UserOptions options = config.Read(UserRows);
+namespace {
+
+// Returns the users of the aclfile or of the `user` lines. `config` only locates errors.
+Result<AclUserTable> ReadListedUsers(const config::Config& config, const UserOptions& options) {
   const auto refuse = [&config](std::string_view option, std::string_view why) {
     return Status(StatusCode::kConfig, fmt::format("{}: {}", config.Where(option), why));
   };
@@ -241,11 +254,38 @@ Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
     }
   }
   KIWI_RETURN_IF_ERROR(errors.status());
-  // Apply requirepass even if there is an aclfile. Redis ignores it in that case, which can leave
-  // the server open to everybody.
-  if (!options.password.empty())
-    users->try_emplace(std::string(kDefaultUser), DefaultUserOf(options));
   return users;
+}
+
+Result<AclUserTable> ReadUsersOf(const config::Config& config, const UserOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(AclUserTable users, ReadListedUsers(config, options));
+  if (!options.password.empty()) users.try_emplace(std::string(kDefaultUser), OpenUser());
+  CloseOpenDefault(options, &users);
+  return users;
+}
+
+}  // namespace
+
+Result<AclUserTable> ReadConfiguredUsers(const config::Config& config) {
+  return ReadUsersOf(config, config.Read(UserRows));
+}
+
+std::vector<std::string> DescribeConfiguredUsers(const config::Config& config) {
+  const UserOptions options = config.Read(UserRows);
+  const Result<AclUserTable> users = ReadListedUsers(config, options);
+  std::vector<std::string> lines;
+  if (!users.ok()) return lines;
+  for (const auto& [name, rules] : *users) {
+    if (name == kDefaultUser && rules.nopass && !options.password.empty())
+      lines.emplace_back("the user default needs the password of requirepass, despite its nopass");
+    const std::vector<std::string_view> withheld = AclPermissions(rules).WithheldCommands();
+    if (withheld.empty()) continue;
+    lines.push_back(fmt::format(
+        "the user {} is denied commands of Redis, and therefore also these of Kiwi, unless you "
+        "grant them by name: {}",
+        name, fmt::join(withheld, " ")));
+  }
+  return lines;
 }
 
 ConfiguredUsers::ConfiguredUsers(AclUsers* users, const config::Config* config, AclUserTable table)
@@ -305,11 +345,8 @@ void ConfiguredUsers::ReportDifferences(const keyspace::Metadata& metadata) {
   for (const std::string& name : names) {
     const std::string_view difference = Difference(name);
     if (difference.empty()) continue;
-    KIWI_LOG(
-        kWarn,
-        "this node's configuration of an ACL user has no effect: {}; apply it with ACL LOAD, ACL "
-        "SETUSER, ACL DELUSER or CONFIG SET requirepass user={}",
-        difference, name);
+    KIWI_LOG(kWarn, "this node's configuration of an ACL user is not in force: {} user={}",
+             difference, name);
     unapplied_.push_back(name);
   }
 }
@@ -334,7 +371,32 @@ void ConfiguredUsers::NoteFilesInForce() {
 Result<AclUserTable> ConfiguredUsers::ReadFile() const {
   const UserOptions options = config_.Read(UserRows);
   if (options.file.empty()) return Status(StatusCode::kNotFound, std::string(kNoAclFile));
-  return ReadAclFile(options);
+  KIWI_ASSIGN_OR_RETURN(AclUserTable users, ReadAclFile(options));
+  CloseOpenDefault(options, &users);
+  return users;
+}
+
+void ConfiguredUsers::RecordSavedFile(commands::Context& ctx) {
+  NoteTableOutdated();
+  // Only the files of voters count. If theirs never had a user, they cannot have removed it.
+  const commands::ClusterState cluster = ctx.server->describe_cluster();
+  if (cluster.self() == nullptr || !cluster.self()->voter) return;
+  UserOptions next_start = config_.Read(UserRows);
+  next_start.password = config_.Configured("requirepass").value_or(config::Value()).text;
+  next_start.lines = config_.Configured("user").value_or(config::Value()).words;
+  const Result<AclUserTable> users =
+      next_start.file.empty() ? ReadUsersOf(config_, next_start) : ReadFile();
+  if (!users.ok() || ctx.server->feature_level() < keyspace::kLevelOfVersion14 ||
+      AreRecordedAsSaved(ctx.keyspace.metadata(), *users))
+    return;
+  const std::vector<std::string> write = MakeRecordUsersCommand(RecordMode::kSaved, *users);
+  const std::vector<std::string_view> args(write.begin(), write.end());
+  if (!ctx.server->keyspace->Write(0, args).starts_with('+')) {
+    KIWI_LOG(
+        kWarn,
+        "cannot record which ACL users the file has; repeat the command outside a transaction, "
+        "while the cluster has a leader");
+  }
 }
 
 namespace {

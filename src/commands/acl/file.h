@@ -51,6 +51,10 @@ std::optional<config::Conflict> FindConflict(const UserOptions& options);
 // Returns the users that the configuration defines, or kConfig if a definition is invalid.
 Result<AclUserTable> ReadConfiguredUsers(const config::Config& config);
 
+// Returns a line for each configured user whose access may surprise the operator, for
+// --check-config.
+std::vector<std::string> DescribeConfiguredUsers(const config::Config& config);
+
 // Compares the ACL users in this node's configuration with the cluster's replicated users, and
 // reports each difference. The replicated users take precedence
 // (cluster/settings/cluster_config.h). Thread-safe.
@@ -69,6 +73,10 @@ class ConfiguredUsers {
   // that file, and if the aclfile or a `user` line defines another default user.
   const std::string& password_file_hash() const { return password_file_hash_; }
   void SetOptions(const UserOptions& options);
+  // Notes that table() no longer describes the files. Call it before ACL LOAD, ACL SAVE or CONFIG
+  // REWRITE records their users.
+  void NoteTableOutdated() { table_outdated_ = true; }
+  bool table_outdated() const { return table_outdated_; }
 
   // If the configuration defines a default user, makes logins use that definition for as long as
   // the cluster's default user needs no password.
@@ -95,6 +103,9 @@ class ConfiguredUsers {
   using LogWrite = FunctionRef<Status(const std::vector<std::string>&)>;
   Result<AclUserTable> ReadFile() const;
   Status SaveFile(LogWrite log_write);
+  // Records the users in a voter's file after ACL LOAD, ACL SAVE or CONFIG REWRITE, so that their
+  // removal takes effect later. A failure is only logged, because the command has succeeded.
+  void RecordSavedFile(commands::Context& ctx);
   // Return kKnownFileCommand and kEditedUsersCommand for the aclfile as it is now. They return no
   // words if there is no valid file, or if this is not a cache, since only a cache heals by itself.
   std::vector<std::string> MakeKnownFileCommand() const;
@@ -119,6 +130,7 @@ class ConfiguredUsers {
   const AclUserTable table_;
   const std::string password_file_hash_;
   std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
+  std::atomic<bool> table_outdated_{false};
   Mutex mu_;
   std::string password_ KIWI_GUARDED_BY(mu_);
   std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);

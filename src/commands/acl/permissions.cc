@@ -3,11 +3,13 @@
 #include <algorithm>
 #include <cstdlib>
 #include <map>
+#include <utility>
 
 #include "base/check.h"
 #include "base/glob.h"
 #include "base/numbers.h"
 #include "base/text.h"
+#include "commands/acl/own_commands.h"
 #include "commands/core/args.h"
 #include "commands/core/key_access.h"
 #include "commands/core/once_call.h"
@@ -120,10 +122,37 @@ AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) 
   return category ? sets.at(*category) : CommandSet();
 }
 
+AclPermissions::CommandSet AclPermissions::LackingCounterparts(const CommandSet& allowed) {
+  // The commands and the counterparts of each row of kOwnCommands.
+  static const auto rows = [] {
+    std::vector<std::pair<CommandSet, CommandSet>> all(std::size(kOwnCommands));
+    ForEachPublicCommand([&all](const commands::Command& command) {
+      const auto id = static_cast<size_t>(command.id);
+      bool has_row = !command.subcommands.empty() || command.spec->name == "help";
+      for (size_t i = 0; i < all.size(); ++i) {
+        if (!has_row && command.full_name.starts_with(kOwnCommands[i].prefix)) {
+          all[i].first.set(id);
+          has_row = true;
+        }
+        const std::string counterparts = " " + std::string(kOwnCommands[i].counterparts) + " ";
+        if (counterparts.find(" " + command.full_name + " ") != std::string::npos)
+          all[i].second.set(id);
+      }
+    });
+    return all;
+  }();
+  CommandSet lacking;
+  for (const auto& [own, counterparts] : rows) {
+    if ((counterparts & ~allowed).any()) lacking |= own;
+  }
+  return lacking;
+}
+
 // Turns a selector's rules into a command bitmap. Skips unknown command names, which another Kiwi
 // version may have stored.
 AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
   Selector selector{.rules = rules};
+  CommandSet named;  // Granted by name, and not denied since.
   for (const std::string& rule : rules.commands) {
     if (rule == "+@all") {
       selector.allowed = Everything();
@@ -150,7 +179,11 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) 
       return set.test(static_cast<size_t>(arg.command_id));
     });
     selector.allowed = allow ? selector.allowed | set : selector.allowed & ~set;
+    if (!allow) named &= ~set;
+    if (allow && !name.starts_with('@')) named |= set;
   }
+  selector.withheld = selector.allowed & ~named & LackingCounterparts(selector.allowed);
+  selector.allowed &= ~selector.withheld;
   selector.all_commands = selector.future_commands && selector.allowed == Everything();
   return selector;
 }
@@ -162,6 +195,18 @@ AclPermissions::AclPermissions(const AclUserRules& rules) {
     unrestricted_ = unrestricted_ || (compiled.all_commands && compiled.rules.all_keys &&
                                       compiled.rules.all_channels && !compiled.rules.databases);
   }
+}
+
+std::vector<std::string_view> AclPermissions::WithheldCommands() const {
+  CommandSet withheld;
+  for (const Selector& selector : selectors_) withheld |= selector.withheld;
+  for (const Selector& selector : selectors_) withheld &= ~selector.allowed;
+  std::vector<std::string_view> names;
+  ForEachPublicCommand([&](const commands::Command& command) {
+    if (withheld.test(static_cast<size_t>(command.id))) names.push_back(command.full_name);
+  });
+  std::ranges::sort(names);
+  return names;
 }
 
 bool AclPermissions::Includes(const Selector& wide, const Selector& narrow) {

@@ -57,6 +57,9 @@ class AclPermissions {
   // Returns true if `other` certainly allows nothing more. It may return false although that holds,
   // because patterns are compared only by their text and their literal prefix.
   bool Includes(const AclPermissions& other) const;
+  // Returns the names of Kiwi's own commands that are denied only because a counterpart is
+  // (own_commands.h).
+  std::vector<std::string_view> WithheldCommands() const;
   // Checks whether the call is allowed. Its arity must already be valid. `db` is the database that
   // will be selected when the call runs.
   Denied Check(const commands::Command& command, commands::Args args, int64_t db) const;
@@ -86,6 +89,7 @@ class AclPermissions {
   struct Selector {
     AclSelectorRules rules;
     CommandSet allowed;
+    CommandSet withheld;
     std::vector<FirstArg> first_args;
     bool all_commands = false;
     bool future_commands = false;  // The rules begin with +@all.
@@ -93,6 +97,8 @@ class AclPermissions {
   class KeyCache;
 
   static Selector Compile(const AclSelectorRules& rules);
+  // Returns Kiwi's own commands that have a counterpart outside `allowed`.
+  static CommandSet LackingCounterparts(const CommandSet& allowed);
   static bool Includes(const Selector& wide, const Selector& narrow);
   static const CommandSet& Everything();
   static CommandSet SetOf(const commands::Command& command);

@@ -7,8 +7,10 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
+#include "commands/acl/file_record.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
+#include "commands/core/feature_level.h"
 #include "keyspace/old_rules.h"
 
 namespace kiwi::acl {
@@ -278,14 +280,8 @@ namespace {
 
 constexpr std::string_view kAllChannelsRule = "allchannels";
 constexpr std::string_view kNoChannelsRule = "resetchannels";
-// Takes the place of kNoChannelsRule in a recovery, which also forgets the password file.
+// Takes the place of kNoChannelsRule in a recovery, which also forgets what the files have held.
 constexpr std::string_view kRecoveryContext = "recovery";
-
-std::string JoinNames(const AclUserTable& users) {
-  std::string names;
-  for (const auto& [name, rules] : users) names += " " + name;
-  return names;
-}
 
 // This metadata item lists the digests of kKnownFileCommand, each in brackets.
 constexpr std::string_view kKnownFiles = "users-known-files";
@@ -294,6 +290,7 @@ constexpr std::string_view kKnownFiles = "users-known-files";
 constexpr size_t kKnownFilesBytesMax = 16 << 10;
 
 bool HasPriorities(uint64_t level) { return !Follows(level, keyspace::old::kNoUserPriorities); }
+bool HasFileRecord(uint64_t level) { return level >= keyspace::kLevelOfVersion14; }
 
 std::string ItemAtLevel(AclUserRules rules, uint64_t level) {
   if (!HasPriorities(level)) rules.priority.reset();
@@ -351,7 +348,10 @@ void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64
     return reply.Error("ERR The rules of one user may take at most 16 MB");
   }
   metadata.Set(UserItemName(args[1]), std::move(item));
-  if (args[2] == kRecoveryContext) metadata.Remove(kPasswordFileItem);
+  if (args[2] == kRecoveryContext) {
+    metadata.Remove(kPasswordFileItem);
+    if (HasFileRecord(level)) ForgetFiles(metadata);
+  }
   reply.Ok();
 }
 
@@ -400,6 +400,7 @@ void FileUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint
     }
   }
   StoreFile(metadata, users, level);
+  if (HasFileRecord(level)) RecordAgreedUsers(metadata, users);
   reply.Ok();
 }
 
@@ -464,6 +465,10 @@ void ApplyUsersCommand(keyspace::Metadata& metadata, Args args, ReplyWriter& rep
   if (is(kPasswordFileCommand) && args.size() >= 2)
     return PasswordFile(metadata, args, reply, level);
   if (is(kFirstUsersCommand)) return FirstUsers(metadata, args, reply, level);
+  if (!is(kRecordUsersCommand) && !is(kChangeUsersCommand)) return;
+  if (!HasFileRecord(level))
+    return reply.Error(commands::FeatureLevelError(args[0], keyspace::kLevelOfVersion14, level));
+  ApplyFileRecordCommand(metadata, args, reply);
 }
 
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,

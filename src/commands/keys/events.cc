@@ -1,11 +1,15 @@
 // The command EVENTS, which manages the rules of durable events (docs/guides/events.md).
 
+#include "commands/keys/events.h"
+
 #include <algorithm>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/fields.h"
+#include "base/glob.h"
 #include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
@@ -18,6 +22,7 @@
 #include "commands/shared_state.h"
 #include "commands/types/stream_args.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/feature_level.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/stream.h"
 
@@ -37,8 +42,17 @@ Rule RuleForStream(const Context& ctx) {
           .length_max = 1};
 }
 
+// Omits the last field, so that a rule without an author is encoded as in version 0.13.
+struct RuleWithoutAuthor {
+  const Rule& rule;
+  static auto Fields(auto& w) {
+    const Rule& r = w.rule;
+    return std::tie(r.db, r.stream, r.prefix, r.events, r.length_max, r.values);
+  }
+};
+
 void ChangeRules(Context& ctx, std::string_view verb, const Rule& rule) {
-  const std::string encoded = Encode(rule);
+  const std::string encoded = rule.author ? Encode(rule) : Encode(RuleWithoutAuthor{rule});
   const std::string_view args[] = {kEventsCommand, verb, encoded};
   ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
 }
@@ -104,6 +118,8 @@ void EventsAdd(Context& ctx) {
     return ctx.reply.Error(
         "CROSSSLOT In cluster mode, the prefix must contain the hash tag of the stream");
 
+  if (ctx.server->feature_level() >= keyspace::kLevelOfVersion14)
+    rule.author = ctx.session->user().name;
   if (RequireRuleKeys(ctx)) ChangeRules(ctx, "ADD", rule);
 }
 
@@ -155,11 +171,15 @@ void EventsList(Context& ctx) {
               {"maxlen", rule.length_max},
               {"values", rule.values},
               {"lost", EventLoss::Read(ctx.keyspace.metadata(), rule.db, rule.stream).count}},
-             /*further=*/1);
+             /*further=*/3);
     const std::vector<acl::AclUserRef> readers = ReadersOfEvents(*ctx.server->users, rule);
     ctx.reply.Bulk("readers");
     ctx.reply.Array(readers.size());
     for (const acl::AclUserRef& user : readers) ctx.reply.Bulk(user->name);
+    ctx.reply.Bulk("author");
+    rule.author ? ctx.reply.Bulk(*rule.author) : ctx.reply.Null();
+    ctx.reply.Bulk("stopped");
+    ctx.reply.Integer(WhyRuleIsStopped(ctx.keyspace.metadata(), rule).empty() ? 0 : 1);
   }
 }
 
@@ -192,6 +212,20 @@ void TrimEvents(Context& ctx) {
               {.args = trim, .db = ctx.db.index(), .access = ctx.db.access()}, ctx.reply);
 }
 
+// Returns true if a selector gives `access` in the rule's database to the keys that `matches`
+// accepts a pattern for. Which commands it allows depends on the build, so that does not count.
+bool AuthorHasAccess(const acl::AclUserRules& author, const Rule& rule, acl::KeyAccess access,
+                     FunctionRef<bool(const std::string& pattern)> matches) {
+  return std::ranges::any_of(author.selectors, [&](const acl::AclSelectorRules& selector) {
+    const auto grants = [&](const acl::AclKeyPattern& key) {
+      return (key.access & access) != 0 && matches(key.pattern);
+    };
+    return !selector.commands.empty() &&
+           (!selector.databases || std::ranges::count(*selector.databases, rule.db) != 0) &&
+           (selector.all_keys || std::ranges::any_of(selector.keys, grants));
+  });
+}
+
 constexpr std::string_view kRulesCost = "O(N) where N is the number of rules";
 
 constexpr CommandSpec kEventsSubcommands[] = {
@@ -206,7 +240,7 @@ constexpr CommandSpec kEventsSubcommands[] = {
     Help("7.0.0"),
     Spec("list", EventsList, 2, kWithData, kNoKeys,
          {"", "7.0.0", kRulesCost,
-          "Returns the rules of the selected database, with their losses and their readers."}),
+          "Returns the rules of the selected database, with their losses, readers and authors."}),
     Spec("reset", EventsReset, 3, kWithData, kNoKeys,
          {"stream", "7.0.0", "O(1)",
           "Returns the number of events that a rule has lost, and sets it to 0."},
@@ -223,6 +257,25 @@ constexpr CommandSpec kEventsCommands[] = {
 };
 
 }  // namespace
+
+std::string_view WhyRuleIsStopped(const keyspace::Metadata& metadata,
+                                  const keyspace::EventRule& rule) {
+  if (!rule.author) return {};
+  const acl::AclUserRef author = acl::UserInMetadata(metadata, *rule.author);
+  if (author == nullptr) return "its author has been deleted";
+  if (!author->rules.on) return "its author is disabled";
+  const auto covers = [&rule](const std::string& pattern) {
+    return GlobMatchesPrefix(pattern, rule.prefix);
+  };
+  if (!AuthorHasAccess(author->rules, rule, acl::kReadsKeys, covers))
+    return "its author may not read all keys with the prefix";
+  const auto names = [&rule](const std::string& pattern) {
+    return GlobMatch(pattern, rule.stream);
+  };
+  if (!AuthorHasAccess(author->rules, rule, acl::kWritesKeys, names))
+    return "its author may not write the stream";
+  return {};
+}
 
 Family EventsCommands() { return {Group::kServer, kEventsCommands}; }
 

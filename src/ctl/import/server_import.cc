@@ -496,8 +496,7 @@ Status ServerImport::CheckUsers(const std::string& default_password) {
       std::make_unique<UserCopier>(&source_, &target_->pipeline(),
                                    UserCopier::Options{.default_password = default_password,
                                                        .channels_are_open = SourceIsBefore(6, 2),
-                                                       .may_widen = options_.widen_users,
-                                                       .source_is_kiwi = SourceIsKiwi()},
+                                                       .may_widen = options_.widen_users},
                                    report_);
   KIWI_RETURN_IF_ERROR(users_->Check());
   return source_.several() ? CheckOtherUsers() : Status();
@@ -531,6 +530,12 @@ Result<std::vector<std::pair<uint64_t, Command>>> ServerImport::ReadEventRules()
     if (list.error && list.error_code() != "ERR") report_->Miss("the event rules", list.text);
     if (list.error) break;
     for (const Value& rule : list.items) {
+      // A copy would have the import's user as its author, and so would run again.
+      if (rule["stopped"].number() != 0) {
+        report_->Miss("the event rule of " + KeyName(db, rule["stream"].text),
+                      "it is stopped in the source; repair or delete it there");
+        continue;
+      }
       Command add = {
           "EVENTS",        "ADD",    rule["stream"].text, "PREFIX", rule["prefix"].text, "ON",
           rule["on"].text, "MAXLEN", rule["maxlen"].text};

@@ -13,7 +13,6 @@
 #include "base/text.h"
 #include "commands/acl/permissions.h"
 #include "commands/acl/rules.h"
-#include "commands/core/command.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 
@@ -86,17 +85,6 @@ bool MayGainRights(const UserRules& before, const UserRules& after) {
   const std::optional<acl::AclUserRules> to = ParseUserRules(after);
   return !from || !to || (to->on && !from->on) ||
          !acl::AclPermissions(*from).Includes(acl::AclPermissions(*to));
-}
-
-// Returns true if the rules deny administrative commands one by one, and so miss Kiwi's own.
-bool MissesRaftCommands(const UserRules& words) {
-  const std::optional<acl::AclUserRules> user = ParseUserRules(words);
-  if (!user) return false;
-  const acl::AclPermissions permissions(*user);
-  const auto allows = [&permissions](const std::vector<std::string_view>& args) {
-    return !permissions.Check(*commands::CommandTable::Get().Find(args), args, 0);
-  };
-  return allows({"RAFT.FETCH_BACKUP", "0"}) && !allows({"ACL", "SETUSER", "name"});
 }
 
 std::string DescribeRights(UserRules rules) {
@@ -254,12 +242,6 @@ UserCopier::Rules UserCopier::WithChannels(Rules rules) const {
 
 bool UserCopier::RefusesToWiden(const std::string& name, const Rules& theirs) {
   if (options_.may_widen) return false;
-  if (!options_.source_is_kiwi && MissesRaftCommands(theirs)) {
-    report_->Miss("the user " + name,
-                  "its rules would also allow Kiwi's own administrative commands, such as "
-                  "RAFT.FETCH_BACKUP; add -@admin to them, or see --widen-users");
-    return true;
-  }
   const auto own = own_.find(name);
   if (own == own_.end() || own->second == theirs ||
       !MayGainRights(own->second, WithChannels(theirs)))

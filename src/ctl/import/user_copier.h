@@ -21,7 +21,6 @@ class UserCopier {
     std::string default_password;    // The password of the source's default user, if known.
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
     bool may_widen = false;          // Users may gain rights.
-    bool source_is_kiwi = false;
   };
 
   UserCopier(Queryable* source, ShardedPipeline* kiwi, Options options, ImportReport* report)
@@ -55,8 +54,8 @@ class UserCopier {
   bool KeepsOwn(const std::string& name, const Rules& own, const Rules& theirs);
   // Returns the rules with the source's default for channels in place of Kiwi's.
   Rules WithChannels(Rules rules) const;
-  // Returns true, and reports the user, if `theirs` would allow more than own_ or than in the
-  // source, and the options forbid that.
+  // Returns true, and reports the user, if `theirs` would allow more than own_, and the options
+  // forbid that.
   bool RefusesToWiden(const std::string& name, const Rules& theirs);
   Status CopyUser(const std::string& name, const Rules& rules);
 

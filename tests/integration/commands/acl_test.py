@@ -311,9 +311,6 @@ def test_configured_users_follow_their_file():
     with server.open_for("default", PASSWORD + "2") as admin:  # bob and later were deleted with their lines.
         assert admin.command("ACL", "USERS") == [b"default"]
     server.kill()
-    server.file.write_text("")
-    server.start()
-    server.kill()
     server.file.write_text("[network]\nuser = a on\nuser = a off\n")
     assert "Duplicate user" in server.refused_start()
 
@@ -415,7 +412,7 @@ def test_a_restart_reports_a_password_that_is_not_in_force(configured):
                                                          name="users-not-in-force", severity="warning"))
 
 
-def test_a_single_node_reports_a_saved_user_that_has_left_its_file(tmp_path):
+def test_a_single_node_reports_a_user_that_its_file_lacks(tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("")
     with Cluster({"aclfile": file}, size=1) as cluster:

@@ -9,10 +9,11 @@ import pytest
 from testing import paths, redis_diff
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.command_generator import Generator
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, refusal, succeeded
 from testing.events import add_rule, events_in
 from testing.replication import follow
 from testing.resp import as_dict, error_of, info, ok, pairs
+from testing.upgrades import HOLD, RELEASED_LEVEL
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -57,7 +58,7 @@ def test_a_rule_selects_by_database_prefix_and_name(client):
     add_rule(client.command, "log", "s:", "expired,DEL,new", 100, "VALUES")
     assert [as_dict(rule) for rule in client.command("EVENTS", "LIST")] == [
         {"stream": "log", "prefix": "s:", "on": "expired,del,new", "maxlen": 100, "values": 1, "lost": 0,
-         "readers": [b"default"]}]
+         "readers": [b"default"], "author": "default", "stopped": 0}]
     try:
         client.pipeline([("MSET", "s:1", 1, "other", 1), ("DEL", "s:1", "other"), ("SELECT", 1), ("SET", "s:2", 1),
                          ("SELECT", 0), ("SET", "s:3", "x" * 5000, "PX", 1)])
@@ -173,15 +174,47 @@ def test_the_events_of_one_write_are_bounded_in_bytes(start_node):
     assert listed(node, "lost") == [904]
 
 
-def test_a_rule_outlives_its_author_and_names_its_readers(start_node):
-    node = start_node()
+def test_a_rule_stops_while_its_author_lacks_the_right_to_its_keys(start_cluster, start_node):
+    cluster = start_cluster(STEADY)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    author = "SETUSER author reset on nopass %R~k* ~log +@all".split()
+    ok(leader.command("ACL", *author))
+    with follower.client() as client:
+        ok(client.command("AUTH", "author", ""))
+        add_rule(client.command, "log", "k")
+    revocations = [f"SETUSER author {rules}" for rules in (
+        "off", "resetkeys ~k1* ~log", "resetkeys %W~k* ~log", "resetkeys ~k* %R~log", "db=1", "nocommands")]
+    revocations.append("DELUSER author")
+    for count, revocation in enumerate(revocations, 1):
+        ok(leader.command("ACL", *author))
+        ok(leader.command("SET", "k-seen", 1))
+        ok(leader.command("ACL", *revocation.split()))
+        ok(follower.command("EVAL", "return redis.call('SET', 'k-hidden', 1)", 0))
+        assert (listed(follower, "stopped"), listed(follower, "lost")) == ([1], [count]), revocation
+    wait_condition(follower, "events-stopped")
+    assert "it is stopped" in refusal(ctl("import", f"redis://127.0.0.1:{leader.port}", node=start_node()))
+    follower.stop()
+    follower.start()
+    cluster.wait_serving()
+    assert [key for _, _, key in events_in(follower.command, "log")] == ["k-seen"] * len(revocations)
+    add_rule(leader.command, "log", "k")
+    ok(leader.command("SET", "k-again", 1))
+    assert events_in(follower.command, "log")[-1][2] == "k-again"
+    wait_equal(cluster.servers)
+
+
+def test_a_rule_of_an_older_level_has_no_author_and_names_its_readers(start_node):
+    node = start_node({HOLD: RELEASED_LEVEL})
     for user in ("author on ~* +@all", "worker on ~log +xreadgroup", "app on ~k* +@all", "gone off ~* +@all"):
         ok(node.command("ACL", "SETUSER", *user.split(), "nopass"))
     with node.client() as client:
         ok(client.command("AUTH", "author", ""))
         add_rule(client.command, "log", "k")
-    ok(node.command("ACL", "DELUSER", "author"))
+    node.stop()
+    del node.args[HOLD]
+    ok(node.start().command("ACL", "DELUSER", "author"))
     raise_events(node.command, 1)
+    assert listed(node, "author") == [None]
     assert node.command("XLEN", "log") == 1 and listed(node, "readers") == [[b"default", b"worker"]]
 
 

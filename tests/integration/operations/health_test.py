@@ -38,6 +38,7 @@ KINDS = {
     "disk-stalled": (DEGRADED, READY),
     "events-backlog": (WARNING, READY),
     "events-lost": (DEGRADED, READY),
+    "events-stopped": (DEGRADED, READY),
     "fault-injected": (WARNING, READY),
     "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
@@ -286,6 +287,18 @@ def test_a_dead_archiver_is_reported_after_a_restart_too():
     shown(node, "archive-behind")
     node.kill()
     ok(node.start().command(*advice(shown(node, "archive-behind"), "RAFT.ARCHIVE FORGET")))
+    await_healthy(node)
+
+
+def test_a_stopped_rule_is_reported():
+    node = lone_node()
+    ok(node.command("ACL", "SETUSER", "author", "on", "nopass", "~*", "+@all"))
+    with node.client() as client:
+        ok(client.command("AUTH", "author", ""))
+        ok(client.command("EVENTS", "ADD", "log", "PREFIX", "key", "ON", "set", "MAXLEN", 10))
+    ok(node.command("ACL", "SETUSER", "author", "off"))
+    assert "its author is disabled" in shown(node, "events-stopped")["message"]
+    ok(node.command("ACL", "SETUSER", "author", "on"))
     await_healthy(node)
 
 

@@ -90,7 +90,7 @@ def test_a_single_node_follows_only_a_change(file):
         assert accepted(node) == {"new"}
         assert run(node, "new", "KEYS", "*").startswith("NOPERM")
         restart([node], absent)
-        assert node.command("DBSIZE") == 0
+        assert accepted(node) == {"new"}
 
 
 @pytest.mark.slow

@@ -595,10 +595,10 @@ def test_users_gain_rights_only_with_a_flag(node, start_node):
     assert node.command("ACL", "LIST") == source.command("ACL", "LIST")
 
 
-def test_rules_that_miss_the_commands_of_kiwi_are_refused(node, reference):
-    for name, denied in (("listed", "-acl"), ("safe", "-@admin")):
-        reference.command("ACL", "SETUSER", name, "+@all", denied)
-    assert missing(refusal(ctl("import", "--dry-run", url(reference), node=node))) == ["the user listed"]
+def test_an_imported_deny_list_covers_the_commands_of_kiwi(node, reference):
+    reference.command("ACL", "SETUSER", "listed", "+@all", "-acl")
+    succeeded(ctl("import", url(reference), node=node))
+    assert b"no permissions" in node.command("ACL", "DRYRUN", "listed", "RAFT.FETCH_BACKUP", 0)
 
 
 def test_a_grant_during_the_import_does_not_widen_a_user_of_kiwi(node, start_node, tmp_path):
