@@ -44,6 +44,8 @@ struct Cause {
   mutable bool effects_dropped = false;
   // The changed hash fields, for keyspace notifications (see commands::ReportFields).
   mutable std::vector<std::string_view> fields = {};
+  // Set if the command changes nothing in a stream but the consumer group of this name.
+  mutable std::optional<std::string_view> group = {};
 };
 
 // Describes one changed key. Its views and pointers are valid only during

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <optional>
+#include <ranges>
 #include <string>
 #include <utility>
 #include <vector>
@@ -181,22 +182,15 @@ BlockedQueue* BlockedClients::FindQueue(int db, std::string_view key,
   if (of_db == queues_.end()) return nullptr;
   const auto of_key = of_db->second.find(key);
   if (of_key == of_db->second.end()) return nullptr;
-  for (BlockedQueue& queue : of_key->second) {
-    // Test `queue` rather than the name, because a named queue may have an empty name.
-    const bool named = queue.blocking->queue != nullptr;
-    if (queue.blocking->type == blocking.type && queue.name == name &&
-        named == (blocking.queue != nullptr)) {
-      return &queue;
-    }
-  }
-  return nullptr;
+  const auto found = of_key->second.find({blocking.type, name});
+  return found == of_key->second.end() ? nullptr : &found->second;
 }
 
 BlockedQueue& BlockedClients::QueueOf(int db, std::string_view key,
                                       const commands::Blocking& blocking, const std::string& name) {
   if (BlockedQueue* const queue = FindQueue(db, key, blocking, name)) return *queue;
-  return queues_[db][std::string(key)].emplace_back(
-      BlockedQueue{.blocking = &blocking, .name = name, .db = db, .key = std::string(key)});
+  return queues_[db][std::string(key)][{blocking.type, name}] = {
+             .blocking = &blocking, .name = name, .db = db, .key = std::string(key)};
 }
 
 BlockedQueue& BlockedClients::Land(Batch& batch) {
@@ -209,7 +203,7 @@ void BlockedClients::DropIfIdle(BlockedQueue& queue) {
   if (!queue.clients.empty() || !queue.turns.empty() || queue.in_flight != 0 || queue.woken) return;
   Queues& queues = queues_[queue.db];
   const auto of_key = queues.find(queue.key);
-  of_key->second.remove_if([&](const BlockedQueue& other) { return &other == &queue; });
+  of_key->second.erase({queue.blocking->type, queue.name});
   if (of_key->second.empty()) queues.erase(of_key);
 }
 
@@ -264,8 +258,8 @@ BlockedClients::KeyCounts BlockedClients::CountKeys() {
   MutexLock lock(mu_);
   for (const auto& [db, of_db] : queues_) {
     for (const auto& [key, queues] : of_db) {
-      counts.awaited += std::ranges::any_of(queues, awaits) ? 1 : 0;
-      counts.needed += std::ranges::any_of(queues, needs) ? 1 : 0;
+      counts.awaited += std::ranges::any_of(std::views::values(queues), awaits) ? 1 : 0;
+      counts.needed += std::ranges::any_of(std::views::values(queues), needs) ? 1 : 0;
     }
   }
   return counts;
@@ -344,7 +338,17 @@ void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (of_db == queues_.end()) return;
   const auto of_key = of_db->second.find(change.key);
   if (of_key == of_db->second.end()) return;
-  for (BlockedQueue& queue : of_key->second) OnNewValue(queue, change.object);
+  KeyQueues& queues = of_key->second;
+  if (change.cause == nullptr || !change.cause->group || change.created) {
+    for (auto& [id, queue] : queues) OnNewValue(queue, change.object);
+    return;
+  }
+  // One entry makes every group of a stream read, so visiting all groups each time is quadratic.
+  const std::string prefix = commands::GroupQueuePrefix(*change.cause->group);
+  for (auto at = queues.lower_bound({keyspace::Type::kStream, prefix});
+       at != queues.end() && at->second.name.starts_with(prefix); ++at) {
+    OnNewValue(at->second, change.object);
+  }
 }
 
 void BlockedClients::OnDatabaseChanged(int db) {
@@ -355,7 +359,7 @@ void BlockedClients::OnDatabaseChanged(int db) {
   // All stripes are held. An expired key counts as live here, and its client then waits again.
   const keyspace::Db contents(*keyspace_, db, {});
   for (auto& [key, queues] : of_db->second) {
-    for (BlockedQueue& queue : queues) {
+    for (auto& [id, queue] : queues) {
       OnNewValue(queue, contents.FindNoTouch(key));
       // The stream may have been replaced, so its readers must check their ids again. They do so in
       // any order, so a consumer group that has entries is served instead.
@@ -375,7 +379,7 @@ void BlockedClients::OnSlotsChanged(const keyspace::SlotStates::Table& before,
   for (auto& [db, of_db] : queues_) {
     for (auto& [key, queues] : of_db) {
       if (const uint16_t slot = KeySlot(key); now.of(slot) == before[slot]) continue;
-      for (BlockedQueue& queue : queues) {
+      for (auto& [id, queue] : queues) {
         queue.recheck = true;
         Wake(queue);
       }

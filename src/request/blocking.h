@@ -7,7 +7,6 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
-#include <list>
 #include <map>
 #include <optional>
 #include <string>
@@ -153,8 +152,9 @@ class BlockedClients final : public keyspace::ChangeListener {
     std::vector<BlockedQueue*> queues;
     runtime::Timer alarm;
   };
-  using Queues =
-      std::unordered_map<std::string, std::list<BlockedQueue>, StringHash, std::equal_to<>>;
+  // The queues of one key, by Blocking::type and Blocking::queue.
+  using KeyQueues = std::map<std::pair<keyspace::Type, std::string>, BlockedQueue>;
+  using Queues = std::unordered_map<std::string, KeyQueues, StringHash, std::equal_to<>>;
 
   BlockedQueue& QueueOf(int db, std::string_view key, const commands::Blocking& blocking,
                         const std::string& name) KIWI_REQUIRES(mu_);

@@ -21,6 +21,9 @@ namespace kiwi::commands {
 inline constexpr int64_t kTimeoutMsMax = INT64_MAX - (int64_t{1} << 41);
 inline constexpr std::string_view kTimeoutOutOfRange = "ERR timeout is out of range";
 
+// Returns the bytes with which the names of a consumer group's queues begin.
+inline std::string GroupQueuePrefix(std::string_view group) { return std::string(group) + '\0'; }
+
 struct Blocking {
   static constexpr size_t kAllClients = SIZE_MAX;
   // `servable` returns this value if the clients are waiting on a consumer group that no longer
@@ -44,8 +47,8 @@ struct Blocking {
   // for example with an error, so that it must not wait for its turn. If null, a call takes one.
   size_t (*demand)(Args args) = nullptr;
   // Returns the name of the queue in which the call waits. A key may have several queues, such as
-  // one per consumer group. Each queue is served in order, independently of the others. If this
-  // callback is null, each key has a single queue.
+  // one per consumer group. Each queue is served in order, independently of the others. A name
+  // begins with GroupQueuePrefix. If this callback is null, each key has a single queue.
   std::string (*queue)(Args args) = nullptr;
   // Returns the arguments to use when the call is retried. For example, XREAD replaces "$" with an
   // actual id. If this callback is null, retries use the original arguments.

@@ -36,6 +36,12 @@ inline void ReportEvents(const Context& ctx, KeyEvent first, KeyEvent second = {
   if (const keyspace::Cause* cause = ctx.db.access().cause) cause->reported = {first, second};
 }
 
+// Reports that the handler changes only the consumer group `name`, so that the clients which are
+// blocked on other groups need not be visited. `name` must point into the call's arguments.
+inline void ReportGroup(const Context& ctx, std::string_view name) {
+  if (const keyspace::Cause* cause = ctx.db.access().cause) cause->group = name;
+}
+
 // Reports which hash fields the handler changes, for field-level notifications (kSubkeyChannels).
 // Uses every `step`-th element of `fields`. The views in `fields` must point into the call's
 // arguments.

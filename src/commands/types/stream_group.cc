@@ -10,6 +10,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/key_events.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
@@ -91,6 +92,7 @@ int64_t EntriesRead(const Context& ctx, const GroupOptions& options, const Strea
 }
 
 void GroupCreate(Context& ctx) {
+  ReportGroup(ctx, ctx.args[3]);
   GroupOptions options;
   if (!ParseGroupOptions(ctx, /*creates=*/true, &options)) return;
   const Object* object = nullptr;
@@ -116,6 +118,7 @@ void GroupCreate(Context& ctx) {
 }
 
 void GroupSetId(Context& ctx) {
+  ReportGroup(ctx, ctx.args[3]);
   GroupOptions options;
   if (!ParseGroupOptions(ctx, /*creates=*/false, &options)) return;
   const StreamGroup* found = nullptr;
@@ -134,6 +137,7 @@ void GroupSetId(Context& ctx) {
 }
 
 void GroupDestroy(Context& ctx) {
+  ReportGroup(ctx, ctx.args[3]);
   const Stream* stream = nullptr;
   if (!FindStream(ctx, &stream)) return;
   if (stream->FindGroup(ctx.args[3]) == nullptr) return ctx.reply.Integer(0);
@@ -142,6 +146,7 @@ void GroupDestroy(Context& ctx) {
 }
 
 void CreateConsumer(Context& ctx) {
+  ReportGroup(ctx, ctx.args[3]);
   const StreamGroup* found = nullptr;
   if (!FindGroup(ctx, &found)) return;
   if (found->FindConsumer(ctx.args[4]) != nullptr) return ctx.reply.Integer(0);
@@ -152,6 +157,7 @@ void CreateConsumer(Context& ctx) {
 }
 
 void DeleteConsumer(Context& ctx) {
+  ReportGroup(ctx, ctx.args[3]);
   const StreamGroup* found = nullptr;
   if (!FindGroup(ctx, &found)) return;
   if (found->FindConsumer(ctx.args[4]) == nullptr) return ctx.reply.Integer(0);
@@ -180,6 +186,7 @@ bool AcknowledgesNothing(Context& ctx) {
 }
 
 void Xack(Context& ctx) {
+  ReportGroup(ctx, ctx.args[2]);
   if (AcknowledgesNothing(ctx)) return;
   StreamId id;
   for (const std::string_view text : ctx.args.subspan(3)) {
@@ -239,6 +246,7 @@ uint64_t DeliveriesAfter(const NackArgs& nack, uint64_t before) {
 }
 
 void Xnack(Context& ctx) {
+  ReportGroup(ctx, ctx.args[2]);
   const Stream* found = nullptr;
   const StreamGroup* found_group = nullptr;
   if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
@@ -356,6 +364,7 @@ void ReplyClaimed(Context& ctx, const Stream& stream, const std::vector<StreamId
 }
 
 void Xclaim(Context& ctx) {
+  ReportGroup(ctx, ctx.args[2]);
   const Stream* found = nullptr;
   const StreamGroup* found_group = nullptr;
   if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
@@ -439,6 +448,7 @@ bool ParseAutoclaim(Context& ctx, StreamId* start, int64_t* count, ClaimArgs* cl
 }
 
 void Xautoclaim(Context& ctx) {
+  ReportGroup(ctx, ctx.args[2]);
   constexpr int64_t kVisitedPerClaim = 10;
   StreamId next;
   int64_t count = 100;

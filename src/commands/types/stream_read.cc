@@ -17,6 +17,7 @@
 #include "base/thresholds.h"
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
+#include "commands/core/key_events.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
@@ -446,6 +447,7 @@ void Read(Context& ctx) {
   const ReadArgs read = ParseRead(ctx.args, kGrouped);
   std::vector<StreamId> ids;
   if (!FindIds(ctx, read, &ids)) return;
+  if (kGrouped) ReportGroup(ctx, read.group);
 
   // If a key is given twice, the second read gets only the entries that the first did not take.
   std::vector<StreamResult> found(ids.size());
@@ -519,14 +521,14 @@ size_t AllReaders(const Object& /*stream*/, std::string_view /*queue*/) {
 }
 
 // Clients blocked on a group wait in one of two queues, depending on whether they use CLAIM,
-// because only CLAIM can take an entry released by XNACK. A queue's name is one of these prefix
-// bytes followed by the group's name.
+// because only CLAIM can take an entry released by XNACK. A queue's name is the group's prefix,
+// followed by one of these bytes.
 constexpr char kClaimingQueue = 'c';
 constexpr char kPlainQueue = 'p';
 
 std::string QueueOfGroup(Args args) {
   const ReadArgs read = ParseRead(args, /*grouped=*/true);
-  return (read.claim_idle_ms ? kClaimingQueue : kPlainQueue) + std::string(read.group);
+  return GroupQueuePrefix(read.group) + (read.claim_idle_ms ? kClaimingQueue : kPlainQueue);
 }
 
 // Returns false if no entry that XNACK has released is still in the stream. This runs after every
@@ -546,11 +548,11 @@ bool MayOfferReleased(const Stream& stream, const StreamGroup& group) {
 // Blocking::servable for XREADGROUP.
 size_t GroupReaders(const Object& object, std::string_view queue) {
   const Stream& stream = StreamOf(object);
-  const StreamGroup* const group = stream.FindGroup(queue.substr(1));
+  const StreamGroup* const group = stream.FindGroup(queue.substr(0, queue.size() - 2));
   if (group == nullptr) return Blocking::kGone;
   if (HasUndelivered(stream, *group))
     return static_cast<size_t>(std::max<int64_t>(1, stream.Lag(*group).value_or(1)));
-  return queue[0] == kClaimingQueue && MayOfferReleased(stream, *group) ? 1 : 0;
+  return queue.back() == kClaimingQueue && MayOfferReleased(stream, *group) ? 1 : 0;
 }
 
 size_t DemandOfGroupRead(Args args) {

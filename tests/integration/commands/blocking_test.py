@@ -1,4 +1,5 @@
 """Blocked clients: the order in which they are served, which node serves them, and what ends their wait."""
+import contextlib
 import re
 import threading
 import time
@@ -258,6 +259,21 @@ def moments(server):
 def test_blocked_clients_get_the_same_replies_as_from_redis(node, reference):
     for ours, theirs in zip(moments(node), moments(reference), strict=True):
         assert ours == theirs, f"{ours}, and Redis {theirs}"
+
+
+def test_a_change_of_one_group_wakes_only_its_consumers(node, client):
+    names = ["", "g", "g\0", "g\0p", "gp"]  # They resemble the names of each other's queues.
+    client.command("XADD", "s", "1-1", "f", "v")
+    with contextlib.ExitStack() as stack:
+        consumers = []
+        for name in names:
+            ok(client.command("XGROUP", "CREATE", "s", name, "$"))
+            consumers.append(stack.enter_context(
+                waiting(node, "XREADGROUP", "GROUP", name, "c", "BLOCK", 0, "STREAMS", "s", ">")))
+        for done, (name, consumer) in enumerate(zip(names, consumers), 1):
+            ok(client.command("XGROUP", "SETID", "s", name, 0))
+            assert consumer.read() == [[b"s", [[b"1-1", [b"f", b"v"]]]]]
+            assert int(info(client, "clients")["blocked_clients"]) == len(names) - done
 
 
 def test_timeout_unblock_and_disconnect_end_a_wait(node, client):
