@@ -32,7 +32,9 @@ namespace {
 bool IsBlankDirectory(const datadir::DataDirOptions& options) {
   const datadir::StagedFile staged(options.dir, options.keys);
   if (storage::Exists(staged.path()) || storage::Exists(staged.workplace())) return false;
-  const Result<datadir::Identity> stored = datadir::ReadIdentity(options.dir);
+  const Result<datadir::Identity> stored =
+      options.cache_mode() ? datadir::ReadProcessIdentity(options.dir, options.keys)
+                           : datadir::ReadIdentity(options.dir);
   return !(stored.ok() && stored->pending) && datadir::IsUninitialized(datadir::PlaceOf(options));
 }
 
@@ -131,8 +133,11 @@ std::optional<SourceFile> Adoption::Choose(const FileLedger& ledger) const {
 Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
     const datadir::DataDirOptions& options) {
   const bool single = !options.cache_mode() && options.self.raft_port == 0;
+  const FileLedger blank(config_, options.dir, /*cluster_id=*/0);
+  if (const std::optional<SourceFile> source = blank.FileOfEveryStart();
+      source && IsBlankDirectory(options))
+    return Adopt(*source, FileOrigin::kSavedLast, options);
   if (!options.cache_mode() && IsBlankDirectory(options)) {
-    const FileLedger blank(config_, options.dir, /*cluster_id=*/0);
     if (storage::Exists(blank.notes_path()))
       KIWI_RETURN_IF_ERROR(storage::RemoveAll(blank.notes_path()));
     if (const std::optional<SourceFile> source = Choose(blank); source && single)
@@ -182,13 +187,19 @@ Result<std::unique_ptr<request::Engine>> Adoption::Adopt(const SourceFile& sourc
         "cannot adopt a file (to start empty, move it away; kiwi-ctl import --keep-going loads "
         "what it can)"));
     notes = *lost;
-    KIWI_LOG(kInfo, "the adopted file is loaded, writing the first checkpoint");
+    if (!options.cache_mode())
+      KIWI_LOG(kInfo, "the adopted file is loaded, writing the first checkpoint");
     return {};
   };
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<request::Engine> engine,
                         request::Engine::Open(options, clock_));
 
   FileLedger ledger(config_, options.dir, engine->disk().remembered_membership().cluster_id);
+  if (ledger.rdb_is_only_copy()) {
+    // The directory may be read-only, and the next start loads the file again.
+    for (const std::string& note : notes) KIWI_LOG(kWarn, "{} file=\"{}\"", note, path_);
+    return engine;
+  }
   KIWI_RETURN_IF_ERROR(ledger.RecordAdoption(path_));
   if (ActionFor(origin, /*unused_node=*/true) == FileAction::kAdoptAndReportAge)
     notes.push_back(DescribeAgeOfDump(path_, clock_->WallMs() / 1000));
@@ -208,6 +219,7 @@ Status Adoption::Confirm(datadir::DataDir& disk) const {
                                       "writes it, and start Kiwi again"};
   }
   KIWI_RETURN_IF_ERROR(disk.ConfirmAdoption());
+  if (!disk.persistent()) return {};
   if (const Status marked = storage::ReplaceFile(path_ + kAdoptionMarkSuffix, mark_); !marked.ok())
     KIWI_LOG(kWarn, "cannot mark the file as adopted error=\"{}\"", marked.message());
   return {};

@@ -118,6 +118,13 @@ std::vector<FileStamp> StampsFrom(const std::vector<SourceFile>& sources,
   return stamps;
 }
 
+bool PersistsOnlyBySave(const config::Config& config) {
+  return config.GetText("storage.backend") == "memory" && config.GetNumber("raft.port") == 0 &&
+         config.IsExplicit("save") && config.IsExplicit("appendonly") &&
+         config.GetText("storage.encryption-key-file").empty() &&
+         config.GetText("storage.encryption-key-command").empty();
+}
+
 }  // namespace
 
 std::optional<uint64_t> ClusterOfRdbFile(const std::string& path) {
@@ -154,7 +161,8 @@ struct FileLedger::Contents {
 FileLedger::FileLedger(const config::Config& config, const std::string& dir, uint64_t cluster_id)
     : dir_(storage::AbsolutePath(dir)),
       rdb_path_(storage::AbsolutePath(dir + "/" + config.GetText("dbfilename"))),
-      cluster_id_(cluster_id) {
+      cluster_id_(cluster_id),
+      rdb_is_only_copy_(PersistsOnlyBySave(config)) {
   const auto add = [&](const std::string& name, bool is_aof) {
     candidates_.push_back({storage::AbsolutePath(dir + "/" + name), is_aof});
     // The default dir of Redis is the working directory.
@@ -190,7 +198,16 @@ std::vector<SourceFile> FileLedger::Sources() const {
   return sources;
 }
 
+std::optional<SourceFile> FileLedger::FileOfEveryStart() const {
+  for (const SourceFile& source : Sources()) {
+    if (rdb_is_only_copy_ && !source.is_aof) return source;
+  }
+  return std::nullopt;
+}
+
 FileOrigin FileLedger::Classify(const std::string& path, const Contents& contents) const {
+  if (rdb_is_only_copy_ && storage::FileName(path) == storage::FileName(rdb_path_))
+    return FileOrigin::kSavedLast;
   const FileStamp found = FileStamp::Of(path);
   const auto matches = [&found](const FileStamp& known) { return known.Matches(found); };
   if (path == rdb_path_ && std::ranges::any_of(contents.saved, matches))
@@ -249,6 +266,7 @@ Status FileLedger::RecordFilesOfVersion11() {
 // The ledger names each file before it appears, so a crash neither hides a foreign file nor makes
 // the node's own file a foreign one.
 Status FileLedger::CommitSave(storage::NewFile* file) {
+  if (rdb_is_only_copy_) return file->Commit();
   MutexLock lock(mu_);
   Contents contents = Read();
   const FileOrigin origin =

@@ -44,6 +44,12 @@ class FileLedger {
 
   // Returns the existing files, in the order in which Redis with `appendonly yes` prefers them.
   std::vector<SourceFile> Sources() const;
+  // Returns true for a single node without a log that has `save ""` and `appendonly no`. As in
+  // Redis, each start loads the RDB file, whoever wrote it, and SAVE replaces it. No ledger is
+  // kept.
+  bool rdb_is_only_copy() const { return rdb_is_only_copy_; }
+  // Returns the RDB file of such a node, if there is one.
+  std::optional<SourceFile> FileOfEveryStart() const;
   FileOrigin OriginOf(const std::string& path) const KIWI_EXCLUDES(mu_);
   // Returns the paths of the files to report, including those that CommitSave has renamed.
   std::vector<std::string> IgnoredFiles() const KIWI_EXCLUDES(mu_);
@@ -67,6 +73,7 @@ class FileLedger {
   const std::string dir_;
   const std::string rdb_path_;
   const uint64_t cluster_id_;
+  const bool rdb_is_only_copy_;
   std::vector<SourceFile> candidates_;  // Constant after construction.
   mutable Mutex mu_;                    // Guards the ledger and the name of the RDB file.
 };

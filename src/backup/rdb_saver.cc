@@ -146,13 +146,17 @@ Status RdbSaver::Start(std::function<Status()> catch_up, uint64_t reserve_bytes)
     saved_ns_ = clock_.MonotonicNs();
     if (engine_.disk().loaded_index() == 0) saved_version_.store = engine_.snapshots().store();
   }
-  if (!engine_.disk().persistent()) return {};
+  if (!engine_.disk().persistent() && !ledger_.rdb_is_only_copy()) return {};
   (void)storage::RemoveAll(path_ + storage::kPartialSuffix);  // The next save tries again.
   return thread_.Start(kSavePointTickMs * 1ms, [this] { Tick(); });
 }
 
 Status RdbSaver::CheckPossible() const {
-  if (!engine_.disk().persistent()) return {StatusCode::kFailedPrecondition, kNotInMemory};
+  if (ledger_.rdb_is_only_copy()) {
+    KIWI_RETURN_IF_ERROR(storage::CreateDirectories(engine_.disk().path()));
+  } else if (!engine_.disk().persistent()) {
+    return {StatusCode::kFailedPrecondition, kNotInMemory};
+  }
   if (engine_.disk().keys().current() != storage::kNoKey)
     return {StatusCode::kFailedPrecondition, kNotEncrypted};
   KIWI_RETURN_IF_ERROR(CheckSpace());

@@ -203,6 +203,7 @@ Status DataDir::BeginAdoption(const DataDirOptions& options) {
   identity_.disk = identity::NewId([] { return EntropySeed(); });
   staged_name_ = kAdoptedName;
   KIWI_RETURN_IF_ERROR(BootstrapAlone(options));
+  if (!persistent_) return {};
   KIWI_RETURN_IF_ERROR(WriteIdentity(dir_, identity_, keys_));
   return ClearForToken(PlaceOf(options), identity_);
 }

@@ -285,6 +285,9 @@ std::vector<std::string> NotesOn(const config::Config& config) {
           "0.13 file=" +
           path);
   }
+  const backup::FileLedger files(config, config.GetText("dir"), /*cluster_id=*/0);
+  if (const std::optional<backup::SourceFile> file = files.FileOfEveryStart())
+    notes.push_back("the server will load this file, and stop if it cannot file=" + file->path);
   return notes;
 }
 

@@ -20,6 +20,8 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "config/config.h"
+#include "config/secret.h"
 #include "keyspace/feature_level.h"
 
 namespace kiwi::commands {
@@ -88,6 +90,15 @@ bool CheckPrioritiesAreKnown(Context& ctx) {
   const uint64_t level = ctx.server->feature_level();
   if (level >= keyspace::kLevelOfVersion13) return true;
   ctx.reply.Error(FeatureLevelError("priority", keyspace::kLevelOfVersion13, level));
+  return false;
+}
+
+// Returns false, after an error reply, if the raft port would bypass a password.
+bool CheckPasswordWouldProtect(Context& ctx) {
+  const config::Config* const options = ctx.server->config;
+  const auto text_of = [options](std::string_view name) { return options->GetText(name); };
+  if (options == nullptr || !config::RaftPortAdmitsAnyone(text_of)) return true;
+  ctx.reply.Error("ERR " + std::string(config::kPasswordNeedsSecret));
   return false;
 }
 
@@ -164,6 +175,9 @@ void SetUser(Context& ctx) {
                            "': " + std::string(acl::AclErrorText(error)));
   }
   if (std::ranges::any_of(rules, acl::IsPriorityRule) && !CheckPrioritiesAreKnown(ctx)) return;
+  if (name == acl::kDefaultUser && present->rules.on && present->rules.nopass &&
+      !(user.on && user.nopass) && !CheckPasswordWouldProtect(ctx))
+    return;
   const bool changed = ChangeUsers(ctx, acl::MakeSetUserCommand(name, context, rules));
   if (changed && name == acl::kDefaultUser && user.on && user.nopass) users.ReleaseDefault();
 }

@@ -65,7 +65,7 @@ def test_a_cluster_with_a_password_needs_a_raft_secret(users):
 
 def test_a_cluster_without_a_raft_secret_takes_no_password_at_run_time(start_node):
     node = start_node({"raft.port": free_port(), "raft.insecure": "no", "raft.bootstrap": "yes"}, tls=False)
-    for command in [("CONFIG", "SET", "requirepass", SECRET)]:
+    for command in (("CONFIG", "SET", "requirepass", SECRET), ("ACL", "SETUSER", "default", f">{SECRET}")):
         assert "needs a raft.secret" in error_of(node.command(*command))
     assert node.command("PING") == "PONG"
 

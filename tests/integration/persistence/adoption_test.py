@@ -318,13 +318,19 @@ def test_a_single_node_in_cluster_mode_serves_what_it_adopts(start_node, tmp_pat
     assert start_node({"cluster-enabled": "yes"}, folder=tmp_path).command("GET", "order") == b"old"
 
 
-def test_declined_persistence_needs_no_disk_unless_the_node_has_data(start_node, tmp_path):
+def test_declined_persistence_keeps_only_what_is_saved(start_node, tmp_path):
     declined = {"save": "", "appendonly": "no"}
     (tmp_path / "dump.rdb").write_bytes(RDB)
     with Server(declined, folder=tmp_path) as node:
         assert node.command("CONFIG", "GET", "maxmemory-policy")[1] == b"noeviction"
-        assert node.command("DBSIZE") == 0 and {path.suffix for path in tmp_path.iterdir()} <= {".rdb", ".log"}
-        assert reports(node) == {IGNORED}
+        assert node.command("GET", "order") == b"old"
+        for value in (b"first", b"second"):
+            assert node.command("SET", "saved", value) == node.command("SAVE") == "OK"
+            assert node.command("SET", "unsaved", 1) == "OK"
+            node.kill()
+            node.start()
+            assert node.command("MGET", "order", "saved", "unsaved") == [b"old", value, None]
+        assert reports(node) == set() and {path.suffix for path in tmp_path.iterdir()} <= {".rdb", ".log"}
     start_node(folder=tmp_path).stop()
     assert start_node(declined, folder=tmp_path).command("GET", "order") == b"old"
 

@@ -335,7 +335,7 @@ def test_the_guide_leads_back_from_a_cluster_with_tls(start_node, tmp_path):
     script = (paths.ROOT / "docs/guides/migrate.md").read_text().split("```sh\n")[1].split("```")[0]
     script = script.replace("redis-cli", f"{paths.reference('redis-cli')} -e -p {old.port}")
     subprocess.run(["bash", "-ec", script.replace("10.0.0.1 6379", f"127.0.0.1 {node.port}")], cwd=tmp_path,
-                   env=os.environ | {"KIWI_PASSWORD": "secret"}, check=True, timeout=60)
+                   env=os.environ | {"TARGET_PASSWORD": "secret"}, check=True, timeout=60)
     wait_until("the old master has caught up", lambda: old.ask("GET", "after") == b"2" and
                len({info(server, "replication")["master_repl_offset"] for server in (old, admin)}) == 1)
     ok(old.command("REPLICAOF", "NO", "ONE"))
