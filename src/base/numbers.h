@@ -27,7 +27,7 @@ bool ParseLenientUint64(std::string_view text, uint64_t* value);
 bool ParseDouble(std::string_view text, double* value);
 
 // Accepts digits with an optional, case-insensitive unit: b, k, kb, m, mb, g or gb. k is 1000, kb
-// is 1024, and so on.
+// is 1024, and so on. ki, mi, gi and ti, also with a final b, are powers of 1024.
 bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 
 // Writes the decimal digits at `out`, without a terminator, and returns their end.

@@ -1,7 +1,7 @@
 // Reads configuration files, and splits their text into entries. A file has one of two formats:
 //
-// - INI: [sections] with `key = value` lines. An indented line continues the value above it. A ';'
-//   or '#' begins a comment if it is at the start of a line or follows a blank.
+// - INI: [sections] with `key = value` lines. Any other indented line continues the value above it.
+//   A ';' or '#' begins a comment if it is at the start of a line or follows a blank.
 // - redis.conf: each line is either a directive (a name and its arguments) or a comment that begins
 //   with '#'.
 #pragma once
@@ -32,7 +32,7 @@ struct Directive {
   std::string arguments;  // The rest of the line, with its quotes.
 };
 
-// Returns the whole file. Returns kConfig if it cannot be read or exceeds kMaxFileBytes.
+// Calls ReadTextFile (base/text_file.h) with the limit kMaxFileBytes.
 Result<std::string> ReadConfigFile(const std::string& path);
 // Returns kConfig if `path` is a pipe, a socket or a terminal, because the server could not read it
 // a second time when it restarts itself.

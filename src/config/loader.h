@@ -36,7 +36,7 @@ class ErrorList {
 struct Variable {
   size_t option = 0;
   std::string text;  // Never empty.
-  // Set only for another image's variable (container.h), which also replaces an empty flag.
+  // The variable of another image (container.h) also replaces an empty flag.
   std::string name = {};
 };
 
@@ -45,11 +45,6 @@ struct Environment {
   std::vector<std::string>
       warnings;  // Log lines about variables that are ignored, or may surprise.
 };
-
-// Reads this process's environment variables, and hides the secret ones from the process list.
-// Skips empty variables, and those that Kubernetes adds for services. Call it before any threads
-// start.
-Environment ReadEnvironment();
 
 // Resolves a relative path against `folder`. Returns the path unchanged if `folder` is empty.
 std::string ResolvePath(const std::string& folder, const std::string& path);

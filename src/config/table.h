@@ -129,7 +129,7 @@ Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string>
 // does not allow that number.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
 // Parses a secret from a file or an environment variable. Quotes have no special meaning. Trailing
-// line breaks are removed from a single value, and a list is split at white space. Errors never
+// line breaks are removed from a single value, and a list goes to ParseSecretList. Errors never
 // quote `text`.
 Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
