@@ -15,8 +15,7 @@ inline constexpr std::string_view kStorageFailedError =
     "the disk works again; see RAFT.STATUS.";
 inline constexpr std::string_view kCannotExpireError =
     "MISCONF A key that this command reads has expired, and its deletion cannot be logged: the "
-    "disk "
-    "is full or failing. See RAFT.STATUS.";
+    "disk is full or failing. See RAFT.STATUS.";
 
 inline constexpr std::string_view kShortOfSpaceError =
     "MISCONF The disk is full or failing. Writes that add data are refused until space is freed; "

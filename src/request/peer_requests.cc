@@ -139,7 +139,11 @@ Event PeerLookups::AskForTarget(Batch& batch, Request& request, uint64_t id) {
 }
 
 std::optional<Step> PeerLookups::LookUpAccesses(Batch& batch, Request& request) {
+  // The request shares its link with other requests, so a client must not choose its size.
+  constexpr size_t kKeyBytesMax = 64 << 10;
   if (!server_.keyspace->SharesAccessTimes()) return std::nullopt;
+  if (batch.ArgsOf(request)[2].size() > kKeyBytesMax)
+    return batch.Reject("ERR the other nodes cannot be asked about a key of more than 64 KB");
   if (const std::optional<Step> step = admission_.AdmitRead(batch, request)) return step;
   return batch.Await([this, &batch, &request] {
     const peers::Round<KeyAccesses> round =
@@ -163,8 +167,11 @@ std::optional<Step> PeerLookups::AdoptAccesses(Batch& batch, Request& request,
   stripes.AddKey(key);
   for (const auto& [node, reply] : outcome.replies) {
     if (reply.locked) {
+      constexpr uint16_t kRetriesMax = 100;  // The pauses add up to five seconds.
+      if (request.retries >= kRetriesMax)
+        return batch.Reject("TRYAGAIN another node is busy with a long write to this key");
       request.looked_up = false;
-      return batch.RetryAfter(1ms);
+      return batch.RetryAfter((request.retries + 1) * 1ms);
     }
     for (const KeyAccesses::InDatabase& found : reply.found) {
       if (std::cmp_greater_equal(found.db, keyspace_.databases())) continue;

@@ -17,6 +17,7 @@ def test_the_idle_time_counts_a_read_on_any_node(cluster):
         assert reader.command("GET", key) == b"value"
         assert all(server.command("OBJECT", "IDLETIME", key) < 1000 for server in cluster.servers)
     assert cluster.leader().command("OBJECT", "IDLETIME", "missing") is None
+    assert "more than 64 KB" in error_of(cluster.leader().command("OBJECT", "IDLETIME", "k" * 100_000))
 
 
 def test_a_transaction_asks_the_other_nodes_and_a_script_cannot(cluster):

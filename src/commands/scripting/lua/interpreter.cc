@@ -124,7 +124,7 @@ std::string StopText(Stop stop, bool function, std::string_view changed_variable
   if (stop == Stop::kChangedLibrary) {
     return "ERR The function has changed '" + std::string(changed_variable) +
            "', a local variable of its library, and the next call would not see that. Keep the "
-           "state in a key, or set the variable while the library loads.";
+           "state in a key, and declare a variable that the call computes inside the function.";
   }
   if (stop == Stop::kNoRoom) return std::string(memory::kNoRoomError);
   if (stop == Stop::kBudget) return "ERR Script exceeded the limit of time or memory for one call";
