@@ -401,7 +401,16 @@ Status Config::Rewrite() {
   if (storage::Exists(file_)) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file_));
   }
-  for (const size_t option : external_) values[option] = ValuesInFile(text)[option];
+  const std::vector<Value> in_file = ValuesInFile(text);
+  for (const size_t option : external_) values[option] = in_file[option];
+  // A default that follows from the environment, as in the image, must remain a default.
+  if (const Result<std::unique_ptr<Config>> unchanged = ReadNextStart(text); unchanged.ok()) {
+    for (size_t i = 0; i < Options().size(); ++i) {
+      const Config& start = **unchanged;
+      if (!start.Configured(Options()[i].full_name) && start.At(i).text == values[i].text)
+        values[i] = in_file[i];
+    }
+  }
   KIWI_ASSIGN_OR_RETURN(const std::string rewritten, RewriteText(text, values));
   const Result<std::unique_ptr<Config>> next = ReadNextStart(rewritten);
   if (!next.ok()) return next.status().WithContext("the server would not start with the new file");

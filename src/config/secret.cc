@@ -71,6 +71,8 @@ Result<std::vector<std::string>> ParseSecretList(std::string_view text) {
   for (size_t number = 1; secrets.size() > 1 && !text.empty(); ++number) {
     const std::string_view line = TrimSpaces(TakeLine(&text));
     for (const std::string& word : SplitAtSpaces(line)) {
+      if (word.starts_with('#') || word.starts_with(';') || word.starts_with("---"))
+        return SecretError(number, "has a comment, which would be a secret by itself; remove it");
       if (word.size() >= kListedSecretBytesMin) continue;
       return SecretError(
           number, fmt::format("has a word of fewer than {} characters, which would be a secret by "

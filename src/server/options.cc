@@ -356,6 +356,9 @@ Status CheckWriteAccess(const Config& config) {
         error != 0) {
       errors.Add({StatusCode::kConfig,
                   config.Where(option) + ": cannot be written to: " + std::strerror(error)});
+    } else if (option.ends_with("dir") && storage::IsDirectory(path)) {
+      if (const Status s = storage::CheckWritable(path); s.code() != StatusCode::kNoSpace)
+        errors.Add(s.WithContext(config.Where(option)));
     }
   }
   // The folder of the unix socket must exist already, because the server does not create it.

@@ -10,9 +10,11 @@
 #include <chrono>
 #include <csignal>
 #include <cstdio>
+#include <cstdlib>
 #include <exception>
 #include <fstream>
 #include <functional>
+#include <memory>
 #include <span>
 #include <sstream>
 #include <string>
@@ -273,9 +275,12 @@ bool BeginsWithByteOrderMark(const std::string& path) {
 std::vector<std::string> NotesOn(const config::Config& config) {
   std::vector<std::string> notes = config.warnings();
   const acl::UserOptions users = config.Read(acl::UserRows);
-  if (config.Read(AcceptorRows).protected_mode == ProtectedMode::kPrivate &&
-      users.password.empty() && !users.lists_users())
-    notes.emplace_back(kOnlyPrivateClients);
+  if (users.password.empty() && !users.lists_users()) {
+    const ProtectedMode mode = config.Read(AcceptorRows).protected_mode;
+    if (mode == ProtectedMode::kPrivate) notes.emplace_back(kOnlyPrivateClients);
+    if (mode == ProtectedMode::kNo)
+      notes.emplace_back("protected-mode is no, and the configuration sets no password");
+  }
   for (const std::string_view option : {"network.requirepass-file", "raft.secret-file",
                                         "metrics.password-file", "metrics.token-file"}) {
     const std::string path = config.GetText(option);
@@ -291,9 +296,25 @@ std::vector<std::string> NotesOn(const config::Config& config) {
   return notes;
 }
 
+// Returns null if the file cannot be read, and adds all errors to `errors`.
+std::unique_ptr<config::Config> LoadConfig(const config::CommandLine& line,
+                                           config::ErrorList* errors) {
+  auto config = config::Config::LoadDespiteErrors(line.file, line.overrides, errors);
+  // Only kiwi-ctl reads this variable, but whoever gives it to a server expects encryption.
+  const char* const tool_keys = std::getenv("KIWI_KEY_FILE");
+  if (config != nullptr && tool_keys != nullptr && *tool_keys != '\0' &&
+      !config->Configured("storage.encryption-key-file") &&
+      !config->Configured("storage.encryption-key-command")) {
+    errors->Add({StatusCode::kConfig,
+                 "environment variable KIWI_KEY_FILE: is only for kiwi-ctl, so it would encrypt "
+                 "nothing; unset it, or use KIWI_STORAGE_ENCRYPTION_KEY_FILE"});
+  }
+  return config;
+}
+
 int CheckConfig(const config::CommandLine& line) {
   config::ErrorList errors;
-  const auto config = config::Config::LoadDespiteErrors(line.file, line.overrides, &errors);
+  const auto config = LoadConfig(line, &errors);
   if (config != nullptr) {
     for (const std::string& note : NotesOn(*config)) std::printf("%s\n", note.c_str());
     std::fflush(stdout);
@@ -336,7 +357,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   std::signal(SIGXFSZ, SIG_IGN);
 
   config::ErrorList errors;
-  const auto loaded = config::Config::LoadDespiteErrors(line.file, line.overrides, &errors);
+  const auto loaded = LoadConfig(line, &errors);
   if (!errors.empty()) return Fail(FindAllErrors(loaded.get(), errors));
   config::Config& config = *loaded;
   Service service(config);
@@ -345,7 +366,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   if (const Status s = service.AnnounceStarting(); !s.ok()) return Fail(s);
   KIWI_LOG(kInfo, "starting kiwi-server version={} build={} pid={} config=\"{}\"", kKiwiVersion,
            BuildId(), getpid(), config.file());
-  for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{}", warning);
+  for (const std::string& warning : config.warnings()) KIWI_LOG(kWarn, "{:s}", warning);
 
   Result<ServerOptions> checked = CheckedServerOptions(config);
   errors.Add(checked.status());

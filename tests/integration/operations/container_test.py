@@ -6,7 +6,7 @@ import pytest
 from testing.cgroups import memory_cgroups
 from testing.cluster import Cluster
 from testing.resp import error_of, ok
-from testing.server import Server
+from testing.server import ConfiguredServer, Server
 from testing.wait import wait_until
 
 
@@ -54,6 +54,23 @@ def test_a_password_that_cannot_be_read_stops_the_start(container, variable):
 
 def test_a_password_that_an_open_user_would_overrule_stops_the_start(container):
     assert "nopass" in container(["REDIS_PASSWORD=hush"], {"user": "default on nopass ~* +@all"}).refused_start()
+
+
+def test_the_key_file_of_kiwi_ctl_does_not_pass_for_encryption(container):
+    assert "would encrypt nothing" in container(["KIWI_KEY_FILE=key"], {}).refused_start()
+    assert container(["KIWI_KEY_FILE=key"], {"storage.encryption-key-file": "key"}).start().command("PING") == "PONG"
+
+
+def test_a_rewrite_leaves_the_defaults_of_the_image_out_of_the_file():
+    server = ConfiguredServer("maxclients 100\n")
+    server.launcher = ["env", "KIWI_RUNTIME_CONTAINER=yes"]
+    with server:
+        assert server.command("CONFIG", "GET", "protected-mode")[1] == b"private"
+        ok(server.command("CONFIG", "REWRITE"))
+        assert "protected-mode" not in server.file.read_text()
+        ok(server.command("CONFIG", "SET", "protected-mode", "no"))
+        ok(server.command("CONFIG", "REWRITE"))
+        assert "protected-mode no" in server.file.read_text()
 
 
 def test_the_variables_mean_nothing_outside_a_container(container):

@@ -32,8 +32,10 @@ def command_with_bad_rename(server, tmp_path, target):
 
 def test_a_node_refuses_a_folder_that_cannot_replace_open_files(tmp_path):
     server = Server({})
-    said = server.refused_start(command_with_bad_rename(server, tmp_path, ""))
-    assert "cannot replace an open file" in said and "SMB" in said, said
+    server.folder.mkdir(exist_ok=True)
+    for flags in ([], ["--check-config"]):
+        said = server.refused_start(command_with_bad_rename(server, tmp_path, "") + flags)
+        assert "cannot replace an open file" in said and "SMB" in said, said
 
 
 @pytest.mark.parametrize("target", ["checkpoint", "dump.rdb"])

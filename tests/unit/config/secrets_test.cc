@@ -87,7 +87,8 @@ TEST_F(Secrets, StrayBlankOrLineNeverJoinsAPassword) {
 TEST_F(Secrets, PartOfOneIsNoSecret) {
   const std::string line(64, 'Z');
   for (const std::string& text :
-       {std::string("correct horse"), "# token\n" + line, line + "\n" + line.substr(20) + "\n"}) {
+       {std::string("correct horse"), "# token\n" + line, std::string(40, '#') + "\n" + line,
+        line + "\n" + line.substr(20) + "\n"}) {
     EXPECT_THAT(WhyRefused("metrics.token-file " + Write("many", text)), HasSubstr("line 1 "));
   }
   for (const std::string& text : {"= " + line, line + " # why", std::string("correct horse")})
