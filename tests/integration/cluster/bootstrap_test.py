@@ -3,6 +3,8 @@ import re
 import shutil
 import subprocess
 
+import pytest
+
 from testing.cluster import Cluster, wait_state
 from testing.ctl import ctl, succeeded
 from testing.resp import error_of, ok
@@ -19,6 +21,7 @@ def start_without_data(cluster):
         node.start(wait=False)
 
 
+@pytest.mark.smoke
 def test_durable_nodes_without_their_volumes_wait_for_the_command_that_they_log(start_cluster):
     cluster = start_cluster(DEFAULT, tls=False)
     ok(cluster.leader().command("SET", "order", 1000))

@@ -152,6 +152,7 @@ def test_nothing_is_deleted_while_clients_are_paused(node):
 
 
 @pytest.mark.parametrize("known", [True, False], ids=["after_a_failed_write", "the_read_finds_the_fault"])
+@pytest.mark.smoke
 def test_an_expired_key_is_not_served_while_the_log_fails(start_node, known):
     """The key is not reported as missing either, because only a log entry makes sure that it stays gone."""
     node = start_node({"raft.fsync": "always", **FAULTS, **REPORT_UNKNOWN})
