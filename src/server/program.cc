@@ -31,6 +31,7 @@
 #include "base/log.h"
 #include "base/process.h"
 #include "base/runtime/service.h"
+#include "commands/acl/file.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "config/command_line.h"
@@ -290,6 +291,7 @@ std::vector<std::string> NotesOn(const config::Config& config) {
           "0.13 file=" +
           path);
   }
+  for (std::string& note : acl::DescribeConfiguredUsers(config)) notes.push_back(std::move(note));
   const backup::FileLedger files(config, config.GetText("dir"), /*cluster_id=*/0);
   if (const std::optional<backup::SourceFile> file = files.FileOfEveryStart())
     notes.push_back("the server will load this file, and stop if it cannot file=" + file->path);

@@ -1,5 +1,6 @@
 """A user who is denied a command of Redis does not get its access through Kiwi's own commands (docs/security.md)."""
 import re
+import subprocess
 
 import pytest
 
@@ -55,6 +56,9 @@ def test_each_command_needs_its_counterparts_or_a_rule_that_names_it(node):
 def test_a_user_of_a_file_needs_a_grant_for_backups(start_node, tmp_path):
     file = tmp_path / "users.acl"
     file.write_text("user app on >pw ~app:* +@all -sync -psync\nuser plain on >pw +@all -@dangerous\n")
+    said = subprocess.check_output([paths.kiwi_server(), "--check-config", "--aclfile", file, "--dir", tmp_path],
+                                   text=True)
+    assert re.search("the user app .* raft.fetch_backup", said) and "plain" not in said
     node = start_node({"aclfile": file})
 
     def back_up():
