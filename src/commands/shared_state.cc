@@ -230,8 +230,9 @@ void InstallItems(Metadata& metadata, const std::vector<SharedItem>& wanted) {
 
 // Installs everything but the users. Changes nothing if it fails.
 Status InstallDefinitions(Context& ctx, const SharedState& state) {
-  KIWI_ASSIGN_OR_RETURN(std::vector<keyspace::LibraryRef> libraries,
-                        CompileLibraries(ctx.keyspace.scripts(), state.libraries));
+  KIWI_ASSIGN_OR_RETURN(
+      std::vector<keyspace::LibraryRef> libraries,
+      CompileLibraries(ctx.keyspace.scripts(), state.libraries, ctx.db.access().feature_level));
   KIWI_RETURN_IF_ERROR(
       InstallSettings(ctx.keyspace, state.settings, ctx.db.access().feature_level));
   ctx.keyspace.scripts().SetLibraries(std::move(libraries));
@@ -683,17 +684,17 @@ bool MayChangeUsers(std::string_view name) {
                                    name == kKeepUsersCommand || name == kSharedCopyCommand);
 }
 
-void ApplyUserChange(Args args, keyspace::Metadata& metadata) {
+void ApplyUserChange(Args args, keyspace::Metadata& metadata, uint64_t feature_level) {
   if (!MayChangeUsers(args[0])) return;
   std::string unused;
   resp::ReplyWriter reply(&unused, 2);
-  acl::ApplyUsersCommand(metadata, args, reply);
+  acl::ApplyUsersCommand(metadata, args, reply, feature_level);
   CopySharedUsers(metadata, args);
 }
 
 void ApplyUserChange(const std::vector<std::string>& command, keyspace::Metadata& metadata) {
   const std::vector<std::string_view> args(command.begin(), command.end());
-  ApplyUserChange(Args(args), metadata);
+  ApplyUserChange(Args(args), metadata, keyspace::kNewestFeatureLevel);
 }
 
 }  // namespace kiwi::commands

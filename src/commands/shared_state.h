@@ -139,7 +139,7 @@ bool MayChangeUsers(std::string_view name);
 // Returns true if the internal command with this name changes the state of a shard.
 inline bool ChangesShard(std::string_view name) { return name.starts_with("_shard-"); }
 // Applies a logged command to `metadata` if it changes ACL users, and ignores it otherwise.
-void ApplyUserChange(Args args, keyspace::Metadata& metadata);
+void ApplyUserChange(Args args, keyspace::Metadata& metadata, uint64_t feature_level);
 void ApplyUserChange(const std::vector<std::string>& command, keyspace::Metadata& metadata);
 
 }  // namespace kiwi::commands

@@ -71,6 +71,8 @@ inline constexpr OldRule kRedisVersion72{kLevelOfVersion10};
 inline constexpr OldRule kNoMemoryEstimates{kLevelOfVersion10};
 // Scripts know neither EVENTS nor HOTKEYS, and only five search commands.
 inline constexpr OldRule kFewerCommands{kLevelOfVersion10};
+// The libraries of another shard are compiled by the rules of version 0.9.
+inline constexpr OldRule kCheapSharedLibraries{kLevelOfVersion10};
 // A stored user keeps the names raft.snapshot and raft.void. Guards hold the digest of that text.
 inline constexpr OldRule kAliasesInUsers{kLevelOfVersion10};
 
@@ -97,6 +99,13 @@ inline constexpr OldRule kCappedEvents{kLevelOfVersion11};
 inline constexpr OldRule kShortNoScript{kLevelOfVersion12};
 // Users have no priority.
 inline constexpr OldRule kNoUserPriorities{kLevelOfVersion12};
+// A write that a migration repeats may have the level of version 0.11.
+inline constexpr OldRule kOlderMigrations{kLevelOfVersion12};
+
+// A function may change the state of its library, and the change is discarded.
+inline constexpr OldRule kUnguardedLibraries{kLevelOfVersion13};
+// DUMP of a stream states an unknown number of elements in each listpack.
+inline constexpr OldRule kUncountedListpacks{kLevelOfVersion13};
 
 }  // namespace old
 }  // namespace kiwi::keyspace

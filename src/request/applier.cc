@@ -215,7 +215,8 @@ void Applier::FetchAhead(FunctionRef<const raft::Entry*()> next) {
     raft::Envelope envelope;
     if (entry->type != raft::EntryType::kNormal || !raft::ReadEnvelope(&records, &envelope).ok())
       continue;
-    records = TranslateForInspection(records, envelope.feature_level, &translated.emplace_back());
+    if (envelope.feature_level < raft::kBaseFeatureLevel) [[unlikely]]
+      records = TranslateForInspection(records, envelope.feature_level, &translated.emplace_back());
     for (ahead_ = {}; has_room() && ahead_.Next(&records); ++count) fetch.AddRecord(ahead_);
   }
   fetch.Run();
@@ -589,6 +590,8 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
   if (record.kind() == raft::RecordKind::kCommand) return check(record.command(), 0);
   const raft::TransactionRecord& transaction = record.transaction();
   for (const raft::WatchedKey& watch : transaction.watches.keys) {
+    // Only translated records (old_records.h) have an index for each key.
+    if (watch.since != 0) return {StatusCode::kInvalidArgument, "ERR malformed watched key"};
     if (!commands::HasDatabase(*keyspace_, watch.db)) {
       return {StatusCode::kInvalidArgument, std::string(commands::kDbOutOfRange)};
     }

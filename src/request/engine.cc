@@ -17,6 +17,7 @@
 #include "datadir/scrubber.h"
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint_file.h"
+#include "keyspace/old_rules.h"
 #include "raft/node/entry_codec.h"
 #include "request/old_records.h"
 #include "request/thread_state.h"
@@ -63,6 +64,10 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata,
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
   std::string translated;
   in = TranslateForInspection(in, envelope.feature_level, &translated);
+  // Like TranslateForInspection, this cannot tell 0.11 from 0.10.
+  const uint64_t level = envelope.feature_level <= keyspace::kLevelOfVersion11
+                             ? keyspace::kLevelOfVersion10
+                             : envelope.feature_level;
   raft::RecordReader reader;
   while (reader.Next(&in)) {
     // The guard of an ACL change checks only the client's user, never the slot state version, so
@@ -71,7 +76,7 @@ Status ApplyUsersOfEntry(const raft::Entry& entry, keyspace::Metadata& metadata,
         !GuardHolds(reader.guard(), metadata, /*slots_version=*/0)) {
       in.remove_prefix(reader.guard().length);
     } else if (reader.kind() == raft::RecordKind::kCommand) {
-      commands::ApplyUserChange(reader.command().args, metadata);
+      commands::ApplyUserChange(reader.command().args, metadata, level);
       if (sharded != nullptr && commands::ChangesShard(reader.command().args.front()))
         *sharded = true;
     }

@@ -4,11 +4,14 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <filesystem>
+#include <map>
 #include <memory>
 #include <string>
 #include <vector>
 
 #include "base/log.h"
+#include "base/numbers.h"
 #include "base/process.h"
 #include "datadir/data_label.h"
 #include "datadir/identity.h"
@@ -53,20 +56,46 @@ Status CopyTree(const std::string& from, const std::string& to) {
   return {};
 }
 
-bool HoldsChecksumBelow(const raft::Entry& entry, uint64_t level) {
+uint64_t BytesIn(const std::string& folder) {
+  uint64_t sum = 0;
+  for (const std::string& name : storage::NamesIn(folder)) {
+    std::error_code error;
+    const uint64_t bytes = std::filesystem::file_size(fmt::format("{}/{}", folder, name), error);
+    if (!error) sum += bytes;
+  }
+  return sum;
+}
+
+// The last logged checksum of each period, by its `since`. An earlier one adds nothing, because
+// the sum is cumulative, and it may come from a leader that had diverged.
+using LastChecksums = std::map<uint64_t, keyspace::ChecksumSample>;
+
+void NoteChecksumsBelow(const raft::Entry& entry, uint64_t level, LastChecksums* checksums) {
   std::string_view in = entry.bytes();
   raft::Envelope envelope;
-  if (entry.type != raft::EntryType::kNormal || !raft::ReadEnvelope(&in, &envelope).ok() ||
-      envelope.feature_level >= level) {
-    return false;
-  }
+  if (!raft::ReadEnvelope(&in, &envelope).ok() || envelope.feature_level >= level) return;
   std::string buffer;
   in = TranslateForInspection(in, envelope.feature_level, &buffer);
   for (raft::RecordReader reader; reader.Next(&in);) {
-    if (reader.kind() == raft::RecordKind::kCommand && reader.command().args[0] == "_check")
-      return true;
+    if (reader.kind() != raft::RecordKind::kCommand) continue;
+    const auto& args = reader.command().args;
+    keyspace::ChecksumSample sample;
+    if (args.size() == 5 && args[0] == "_check" && ParseUint64(args[1], &sample.index) &&
+        ParseUint64(args[3], &sample.since) && ParseUint64(args[4], &sample.value) &&
+        sample.index < entry.index) {
+      (*checksums)[sample.since] = sample;
+    }
   }
-  return false;
+}
+
+Status Mismatch(raft::LogIndex index, const std::string& dir) {
+  return {
+      StatusCode::kMismatch,
+      fmt::format("the replayed writes differ from the checksum at entry {} of the log in {}, so "
+                  "this version would change your data. The files are unchanged. Start the "
+                  "version that wrote them, run kiwi-ctl checkpoint, and upgrade again "
+                  "(docs/guides/upgrade.md)",
+                  index, dir)};
 }
 
 // Calls `visit` for the entries with records from `first` to `last`.
@@ -84,11 +113,12 @@ Status VisitEntries(const raft::LogReader& log, raft::LogIndex first, raft::LogI
   return {};
 }
 
-Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id,
-                  const std::string& copy) {
+Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id, const std::string& copy,
+                  const std::string& log_copy) {
   raft::OpenLogOptions log_options = datadir::LogOptionsOf(options);
-  KIWI_RETURN_IF_ERROR(CopyTree(log_options.backend.path, copy + "/log"));
-  log_options.backend.path = copy + "/log";
+  if (!storage::IsDirectory(log_options.backend.path)) return {};
+  KIWI_RETURN_IF_ERROR(CopyTree(log_options.backend.path, log_copy + "/log"));
+  log_options.backend.path = log_copy + "/log";
   log_options.must_exist = true;
   log_options.segment_bytes = 1 << 20;  // The copy's spare segments are never written.
   KIWI_ASSIGN_OR_RETURN(const auto log, raft::OpenLog(log_options));
@@ -100,16 +130,19 @@ Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id,
   if (initial.disk_id != disk_id || storage::Exists(state_path + "/" + datadir::kDivergedName))
     return {};
 
-  // A checksum proves that a node has survived the earlier entries, but a later one may be poison.
-  raft::LogIndex last = 0;
+  LastChecksums checksums;
   std::vector<raft::PoisonSkip> skips;
   KIWI_RETURN_IF_ERROR(
       VisitEntries(*log, snapshot.index + 1, log->LastIndex(), [&](const raft::Entry& entry) {
-        if (HoldsChecksumBelow(entry, options.node.feature_level)) last = entry.index;
+        NoteChecksumsBelow(entry, options.node.feature_level, &checksums);
         if (const auto skip = raft::ReadPoisonSkip(entry)) skips.push_back(*skip);
         return Status();
       }));
-  if (last == 0) return {};
+  // A checksum proves that a node has survived the entries that it covers. A later one may be
+  // poison.
+  raft::LogIndex last = 0;
+  for (const auto& [since, sample] : checksums) last = std::max(last, sample.index);
+  if (last <= snapshot.index) return {};
 
   datadir::StateOptions state_options = datadir::StateOptionsOf(options, disk_id);
   if (state_options.backend) {  // Opening a database writes to it.
@@ -126,18 +159,26 @@ Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id,
   Applier applier(&data, &checkpointer, nullptr, host.clock);
   applier.SetReplayEnd(last);
   for (const raft::PoisonSkip& skip : skips) applier.SkipPoison(skip);
-  return VisitEntries(*log, loaded.applied_index + 1, last, [&](const raft::Entry& entry) {
-    Status status = applier.Apply(entry, {}, MayBlock::kYes);
-    if (status.code() != StatusCode::kSerialization && !data.checksum().history().differs_from_log)
-      return status;
-    return Status(
-        StatusCode::kMismatch,
-        fmt::format("the replayed writes differ from the checksum in entry {} of the log in {}, so "
-                    "this version would change your data. The files are unchanged. Start the "
-                    "version that wrote them, run kiwi-ctl checkpoint, and upgrade again "
-                    "(docs/guides/upgrade.md)",
-                    entry.index, options.dir));
-  });
+  raft::LogIndex next = loaded.applied_index + 1;
+  for (const auto& [since, sample] : checksums) {
+    if (sample.index < next) continue;
+    KIWI_RETURN_IF_ERROR(VisitEntries(*log, next, sample.index, [&](const raft::Entry& entry) {
+      const Status status = applier.Apply(entry, {}, MayBlock::kYes);
+      return status.code() == StatusCode::kSerialization ? Mismatch(entry.index, options.dir)
+                                                         : status;
+    }));
+    next = sample.index + 1;
+    const keyspace::ChecksumSample& own = data.checksum().state();
+    if (own.since == since && own.value != sample.value) return Mismatch(sample.index, options.dir);
+  }
+  return {};
+}
+
+// DataDir::Open meets these errors too, and explains or repairs them.
+bool IsLeftToOpen(StatusCode code) {
+  return code == StatusCode::kCorruption || code == StatusCode::kNotFound ||
+         code == StatusCode::kConfig || code == StatusCode::kSerialization ||
+         code == StatusCode::kInvalidArgument;
 }
 
 }  // namespace
@@ -151,17 +192,25 @@ Status CheckUpgrade(const datadir::DataDirOptions& options) {
   }
   KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::TakeForReading(options.dir));
   const std::string copy = options.dir + kCopyFolder;
+  const std::string& log_home = options.log_dir.empty() ? options.dir : options.log_dir;
+  const std::string log_copy = log_home + kCopyFolder;
   Status status = storage::RemoveAll(copy);
-  if (status.ok()) status = ReplayCopy(options, (*label)->disk_id, copy);
+  if (status.ok()) status = storage::RemoveAll(log_copy);
+  if (status.ok()) status = ReplayCopy(options, (*label)->disk_id, copy, log_copy);
   (void)storage::RemoveAll(copy);
+  (void)storage::RemoveAll(log_copy);
   ReleaseFreeMemory();
   if (status.code() == StatusCode::kNoSpace) {
-    return status.WithContext(fmt::format(
-        "the first start after an upgrade needs space for a copy of the log in {}, whose files are "
-        "unchanged",
-        options.dir));
+    return status.WithContext(
+        fmt::format("the first start after an upgrade needs space for a copy of the log, about {} "
+                    "bytes, in {}, "
+                    "whose files are unchanged",
+                    BytesIn(datadir::LogOptionsOf(options).backend.path), log_home));
   }
   if (status.ok() || status.code() == StatusCode::kMismatch) return status;
+  if (!IsLeftToOpen(status.code()))
+    return status.WithContext(
+        "cannot check the replay before the upgrade; the files are unchanged");
   KIWI_LOG(kWarn, "cannot check the replay before the upgrade error=\"{}\"", status.message());
   return {};
 }

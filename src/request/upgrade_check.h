@@ -2,7 +2,7 @@
 //
 // A start rewrites the end of the log, and soon raises the feature level, after which the old
 // release can no longer open the directory. So the check comes first, and works on a copy of the
-// log, which it keeps in the data directory meanwhile. It replays up to the last checksum of writes
+// log, which it keeps on the same volume meanwhile. It replays up to the last checksum of writes
 // that an older release has logged, and then discards the result.
 #pragma once
 
@@ -12,7 +12,7 @@
 namespace kiwi::request {
 
 // Returns kMismatch if a checksum differs, and kNoSpace if the copy does not fit. Both messages say
-// what to do. Other errors, such as damage, are left to DataDir::Open. Changes none of the node's
+// what to do. Damage and a wrong setup are left to DataDir::Open. Changes none of the node's
 // files, and is safe to interrupt. Blocks about as long as a start.
 Status CheckUpgrade(const datadir::DataDirOptions& options);
 

@@ -20,6 +20,7 @@
 #include "commands/scripting/lua/watch.h"
 #include "commands/scripting/script_call.h"
 #include "commands/types/effects.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/encoder.h"
@@ -410,15 +411,17 @@ constexpr CommandSpec kFunctionCommands[] = {
 }  // namespace
 
 Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
-                                                 const std::vector<std::string>& texts) {
+                                                 const std::vector<std::string>& texts,
+                                                 uint64_t feature_level) {
+  if (Follows(feature_level, keyspace::old::kCheapSharedLibraries))
+    feature_level = keyspace::kLevelOfVersion9;
   LibrarySet libraries;
   for (const std::string& text : texts) {
     std::string name;
     std::string error = lua::ParseLibraryHead(text, &name);
     LibraryRef library = present.FindLibrary(name);
     if (Cost cost; error.empty() && (library == nullptr || library->text != text))
-      library =
-          MakeLibrary(text, name, lua::Heap::kBytes, keyspace::kNewestFeatureLevel, &cost, &error);
+      library = MakeLibrary(text, name, lua::Heap::kBytes, feature_level, &cost, &error);
     if (!error.empty() || !libraries.Add(std::move(library), &error))
       return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
   }

@@ -27,6 +27,7 @@ inline bool ChangesFunctions(const Command& command) {
 // Compiles a function library from each of `texts`, reusing any that `present` already has. Only
 // the applier may call this.
 Result<std::vector<keyspace::LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
-                                                           const std::vector<std::string>& texts);
+                                                           const std::vector<std::string>& texts,
+                                                           uint64_t feature_level);
 
 }  // namespace kiwi::commands

@@ -316,7 +316,7 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
                          .seed = ctx.seed,
                          .budget = work,
                          .repeats_program = repeats,
-                         .guards_library = level >= keyspace::kLevelOfVersion14},
+                         .guards_library = !Follows(level, keyspace::old::kUnguardedLibraries)},
                         host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   const bool counted_by_exec = ctx.budget != nullptr && CountsAllRunaways(ctx.db.access());

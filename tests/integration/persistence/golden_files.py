@@ -16,11 +16,13 @@ def name_of(path):
 
 
 def assert_data(node, folder):
-    """The record of an early release lacks what later ones have added to `observe`."""
+    """The record of a release before 0.12 lacks what later ones have added to `observe`."""
     expected = json.loads((folder / "expected.json").read_text())
     with node.client() as client:
         seen = golden_data.observe(client)
-    assert {name: seen.get(name) for name in expected} == expected
+    if any(release in folder.parents for release in RELEASES[:3]):
+        seen = {name: seen.get(name) for name in expected}
+    assert seen == expected
 
 
 def assert_opens(folder, start_node, tmp_path):

@@ -127,3 +127,10 @@ def test_a_script_of_0_10_that_published_to_another_node_replays(start_cluster):
         restart_with(node, paths.kiwi_server())
     cluster.wait_serving()
     assert [node.command("GET", "key") for node in cluster.servers] == [b"1"] * 3
+
+
+def test_the_copy_of_a_separate_log_stays_on_its_volume(start_node, tmp_path):
+    node = killed_after_a_checksum(start_node, {"raft.log-dir": tmp_path / "log"}, diverges=False)
+    (leftover := tmp_path / "log" / COPY / "log").mkdir(parents=True)
+    assert node.start().command("GET", "key") == b"in the log"
+    assert "checking the replay" in node.log.read_text() and not leftover.parent.exists()

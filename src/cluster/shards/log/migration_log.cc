@@ -15,6 +15,7 @@
 #include "commands/keys/dump.h"
 #include "commands/types/effects.h"
 #include "keyspace/change.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/types/zset_value.h"
 #include "keyspace/uploads.h"
 
@@ -145,8 +146,13 @@ class ChunkApplier {
     keyspace::AccessContext access = access_;
     access.cause = &cause;
     // The leader refuses chunks from a higher level, which other members may not support.
-    if (write.feature_level != 0)  // Versions 0.9 and 0.10 sent none.
-      access.feature_level = std::min(access.feature_level, write.feature_level);
+    // Versions 0.9 and 0.10 sent none.
+    if (write.feature_level != 0) {
+      const uint64_t lowest = Follows(access, keyspace::old::kOlderMigrations)
+                                  ? keyspace::kLevelOfVersion11
+                                  : keyspace::kLevelOfVersion12;
+      access.feature_level = std::min(access.feature_level, std::max(write.feature_level, lowest));
+    }
     if (write.unix_ms) {
       access.now_ms = access_.FromUnixMs(*write.unix_ms);
       access.unix_offset_ms += write.drift_ms;
@@ -250,17 +256,17 @@ uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
   using Options = keyspace::KeyspaceOptions;
   // Settings that are left out of the digest. The list names exclusions so that a newly added
   // setting is covered by default.
-  static constexpr int64_t Options::* kIrrelevant[] = {&Options::databases,
-                                                       &Options::maxmemory,
-                                                       &Options::maxmemory_policy,
-                                                       &Options::maxmemory_evict_databases,
-                                                       &Options::maxmemory_samples,
-                                                       &Options::lfu_log_factor,
-                                                       &Options::lfu_decay_time,
-                                                       &Options::notify_keyspace_events,
-                                                       &Options::apply_work_limit,
-                                                       &Options::apply_growth_limit,
-                                                       &Options::maxmemory_protected_percent};
+  static constexpr int64_t Options::*kIrrelevant[] = {&Options::databases,
+                                                      &Options::maxmemory,
+                                                      &Options::maxmemory_policy,
+                                                      &Options::maxmemory_evict_databases,
+                                                      &Options::maxmemory_samples,
+                                                      &Options::lfu_log_factor,
+                                                      &Options::lfu_decay_time,
+                                                      &Options::notify_keyspace_events,
+                                                      &Options::apply_work_limit,
+                                                      &Options::apply_growth_limit,
+                                                      &Options::maxmemory_protected_percent};
   std::string bytes;
   for (const keyspace::Setting& setting : keyspace::kSettings) {
     if (std::ranges::count(kIrrelevant, setting.value) == 0 && !setting.IsOmittedFrom(options))

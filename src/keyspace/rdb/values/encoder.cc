@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/coding.h"
 #include "keyspace/json/printer.h"
+#include "keyspace/old_rules.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
 #include "keyspace/rdb/values/packed.h"
@@ -204,7 +205,7 @@ std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& ac
   PutLength(&out, stream.leaf_count());
   // A script can store the result of DUMP, so entries of lower levels keep theirs.
   const bool counted =
-      audience == Audience::kReplica || access.feature_level >= keyspace::kLevelOfVersion14;
+      audience == Audience::kReplica || !Follows(access, keyspace::old::kUncountedListpacks);
   stream.ForEachLeaf([&](const StreamLeaf& leaf) { PutLeaf(&out, leaf, counted); });
   PutLength(&out, stream.size());
   PutId(&out, stream.last_id);
