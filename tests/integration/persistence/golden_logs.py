@@ -460,14 +460,24 @@ def settings(start):
 
 
 @log
-def poison(start):
-    """A record has crashed the server, and a later entry says to skip it."""
-    node = start(REAL_FAULTS | {"fault.poison": "yes"})
+def poison(start, args=None, first=("PING",)):
+    """A record has crashed the server, which has skipped it and then written a checkpoint."""
+    node = start(REAL_FAULTS | {"fault.poison": "yes"} | (args or {}))
+    ok(node.command(*first))
     ok(node.command("HSET", "seen", "before the poison", 1))
     with contextlib.suppress(OSError):
         node.command("HSET", "seen", "poison:segfault", 1)
     wait_until("the record is skipped", lambda: node.check_alive() and node.status().get("bans") and
                node.ask("HSET", "seen", "after the poison", 1) in (0, 1))
+    return [node]
+
+
+@log
+def unsaved_poison(start):
+    """The checkpoint is too slow, so the log still has the poison record, and the entry that says to skip it."""
+    fill = "for i = 1, 300 do redis.call('SETRANGE', i, 20000, 'x') end"
+    node, = poison(start, {"storage.checkpoint-bytes-per-second": 1000}, ("EVAL", fill, 0))
+    assert node.status()["first_index"] == 1 and node.status()["checkpoint_running"] == "yes"
     return [node]
 
 
