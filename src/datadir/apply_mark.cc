@@ -27,10 +27,15 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t disk_id) {
   const auto get = [&body](auto*... fields) { return (GetFixed(&*body, fields) && ...); };
   if (!body.ok() ||
       !get(&owner, &mark.position.index, &mark.position.record, &mark.term, &mark.poison_skip_index,
-           &mark.poison_skip_term, &mark.failures, &flags, &name, &mark.kills, &mark.bound.index,
-           &mark.bound.record) ||
+           &mark.poison_skip_term, &mark.failures, &flags, &name) ||
       owner != disk_id) {
     return {};
+  }
+  if (!get(&mark.kills, &mark.bound.index, &mark.bound.record)) {
+    // A mark of version 0.9 ends here. A flag says that no run has finished the record.
+    constexpr uint8_t kProof = 2, kReplaying = 4;
+    mark.bound = (flags & kProof) != 0 ? mark.position : raft::kNoBound;
+    flags = (flags & kMarkStuck) | ((flags & kReplaying) != 0 ? kMarkReplaying : 0);
   }
   mark.stuck = (flags & kMarkStuck) != 0;
   stored.replaying = (flags & kMarkReplaying) != 0;
