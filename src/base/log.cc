@@ -92,21 +92,21 @@ std::unique_ptr<FileSink>& Sink() {
 // Stands for each byte of an argument in LogRecord::shape. No line contains it otherwise.
 constexpr char kLogMask = '\0';
 
-// Removes the placeholder at the start of `format`, and returns it with explicit argument numbers,
+// Removes the specifier at the start of `format`, and returns it with explicit argument numbers,
 // which continue at *next.
-std::string TakePlaceholder(std::string_view* format, int* next) {
-  std::string placeholder;
+std::string TakeSpecifier(std::string_view* format, int* next) {
+  std::string specifier;
   int depth = 0;
   do {
     const char c = format->front();
     format->remove_prefix(1);
-    placeholder += c;
+    specifier += c;
     if (c == '}') --depth;
     if (c != '{') continue;
     ++depth;
-    if (format->front() == ':' || format->front() == '}') placeholder += std::to_string((*next)++);
+    if (format->front() == ':' || format->front() == '}') specifier += std::to_string((*next)++);
   } while (depth > 0);
-  return placeholder;
+  return specifier;
 }
 
 // Appends the printable text of a line to *text, and its LogRecord::shape to *shape.
@@ -122,12 +122,11 @@ void FormatLogLine(std::string_view format, fmt::format_args args, std::string* 
       continue;
     }
     const bool is_number = args.get(next).is_arithmetic();
-    const std::string placeholder = TakePlaceholder(&format, &next);
-    const std::string piece = Printable(fmt::vformat(placeholder, args),
+    const std::string specifier = TakeSpecifier(&format, &next);
+    const std::string piece = Printable(fmt::vformat(specifier, args),
                                         kLineBytesMax - std::min(kLineBytesMax - 64, text->size()));
     *text += piece;
-    *shape +=
-        is_number || placeholder.ends_with(":s}") ? piece : std::string(piece.size(), kLogMask);
+    *shape += is_number || specifier.ends_with(":s}") ? piece : std::string(piece.size(), kLogMask);
   }
 }
 

@@ -4,7 +4,7 @@
 //   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
 //
 // Only the format string defines fields. An argument stays one text whatever it contains, so it may
-// come from a user. The exception is the placeholder {:s}, for fields that are already formatted.
+// come from a user. The exception is the specifier {:s}, for fields that are already formatted.
 //
 // Each top-level folder of src/ is a module with its own log level. A log statement below that
 // level costs only one load from a fixed address.

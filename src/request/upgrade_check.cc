@@ -4,7 +4,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <map>
 #include <memory>
 #include <string>
@@ -22,6 +21,7 @@
 #include "raft/log/open_log.h"
 #include "request/applier.h"
 #include "request/old_records.h"
+#include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
@@ -58,10 +58,9 @@ Status CopyTree(const std::string& from, const std::string& to) {
 
 uint64_t BytesIn(const std::string& folder) {
   uint64_t sum = 0;
+  const storage::DiskFiles files(folder, /*fault_fs=*/nullptr);
   for (const std::string& name : storage::NamesIn(folder)) {
-    std::error_code error;
-    const uint64_t bytes = std::filesystem::file_size(fmt::format("{}/{}", folder, name), error);
-    if (!error) sum += bytes;
+    if (const Result<uint64_t> bytes = files.Size(name); bytes.ok()) sum += *bytes;
   }
   return sum;
 }

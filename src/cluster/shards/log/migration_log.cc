@@ -256,17 +256,17 @@ uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
   using Options = keyspace::KeyspaceOptions;
   // Settings that are left out of the digest. The list names exclusions so that a newly added
   // setting is covered by default.
-  static constexpr int64_t Options::*kIrrelevant[] = {&Options::databases,
-                                                      &Options::maxmemory,
-                                                      &Options::maxmemory_policy,
-                                                      &Options::maxmemory_evict_databases,
-                                                      &Options::maxmemory_samples,
-                                                      &Options::lfu_log_factor,
-                                                      &Options::lfu_decay_time,
-                                                      &Options::notify_keyspace_events,
-                                                      &Options::apply_work_limit,
-                                                      &Options::apply_growth_limit,
-                                                      &Options::maxmemory_protected_percent};
+  static constexpr int64_t Options::* kIrrelevant[] = {&Options::databases,
+                                                       &Options::maxmemory,
+                                                       &Options::maxmemory_policy,
+                                                       &Options::maxmemory_evict_databases,
+                                                       &Options::maxmemory_samples,
+                                                       &Options::lfu_log_factor,
+                                                       &Options::lfu_decay_time,
+                                                       &Options::notify_keyspace_events,
+                                                       &Options::apply_work_limit,
+                                                       &Options::apply_growth_limit,
+                                                       &Options::maxmemory_protected_percent};
   std::string bytes;
   for (const keyspace::Setting& setting : keyspace::kSettings) {
     if (std::ranges::count(kIrrelevant, setting.value) == 0 && !setting.IsOmittedFrom(options))
