@@ -18,6 +18,7 @@
 #include "commands/core/feature_level.h"
 #include "commands/core/redact.h"
 #include "commands/core/spec.h"
+#include "commands/first_shard.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
 #include "keyspace/event_rules.h"
@@ -101,11 +102,6 @@ struct ShardItemHead {
 
   static auto Fields(auto& h) { return std::tie(h.id); }
 };
-
-bool IsFirstShard(const Metadata& metadata) {
-  const Metadata::Text text = metadata.Find(kShardItem);
-  return text != nullptr && kiwi::Decode<ShardItemHead>(*text).value_or(ShardItemHead()).id == 1;
-}
 
 // Returns 0 if there is no such metadata item.
 uint64_t NumberInItem(const Metadata& metadata, std::string_view name) {
@@ -488,7 +484,8 @@ constexpr CommandSpec kSharedStateCommands[] = {
           "Replaces the default user's password if its file has changed."}),
     Spec(acl::kRecordUsersCommand, ChangeUsers, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
-          "Records how the configuration files define the ACL users."}),
+          "Records how the configuration files define the ACL users."},
+         {.feature_level = keyspace::kLevelOfVersion14}),
     Spec(acl::kChangeUsersCommand, Shared<ChangeUsers>, -2, kShardWriteFlags, kNoKeys,
          {"", "7.0.0", "O(N) where N is the size of the users' rules",
           "Applies the ACL users that have changed in the files of all voters."}),
@@ -534,6 +531,11 @@ void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status) {
   if (status.ok()) return reply.Ok();
   const bool busy = status.code() == StatusCode::kBusy;
   reply.Error((busy ? "TRYAGAIN " : "ERR ") + std::string(status.message()));
+}
+
+bool IsFirstShard(const Metadata& metadata) {
+  const Metadata::Text text = metadata.Find(kShardItem);
+  return text != nullptr && kiwi::Decode<ShardItemHead>(*text).value_or(ShardItemHead()).id == 1;
 }
 
 uint64_t SharedVersion(const Metadata& metadata) {
@@ -609,6 +611,7 @@ bool IsSharedChange(const std::vector<std::string>& args) {
                                                   acl::kDeleteUsersCommand,
                                                   acl::kReplaceUsersCommand,
                                                   acl::kKnownFileCommand,
+                                                  acl::kRecordUsersCommand,
                                                   kConfigCommand,
                                                   kFunctionCommand,
                                                   kIndexCommand,

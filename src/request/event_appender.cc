@@ -253,7 +253,8 @@ void EventAppender::End() {
 
 bool EventAppender::IsStopped(size_t rule) {
   const EventRule& checked = (*list_)[rule];
-  if (!checked.author) return false;
+  // A shard gets its rules from the first shard, whose feature level may be higher.
+  if (!checked.author || access_.feature_level < keyspace::kLevelOfVersion14) return false;
   const keyspace::Metadata& metadata = keyspace_.metadata();
   keyspace::Metadata::Text author = metadata.Find(std::string(acl::kUserItems) + *checked.author);
   std::optional<Verdict>& verdict = verdicts_[rule];

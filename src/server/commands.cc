@@ -17,6 +17,7 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "commands/first_shard.h"
 #include "config/config.h"
 #include "config/table.h"
 #include "keyspace/slot_states.h"
@@ -107,10 +108,13 @@ Status RewriteFile(Context& ctx) {
   const auto wait = LongWaitIfSharded(ctx);
   config::Config& config = *ctx.server->config;
   KIWI_RETURN_IF_ERROR(config.Rewrite());
-  if (!config.GetText("aclfile").empty()) return {};
-  ctx.server->configured_users->NoteFilesInForce();
-  ctx.server->configured_users->RecordSavedFile(ctx);
-  return {};
+  acl::ConfiguredUsers& users = *ctx.server->configured_users;
+  const bool wrote_users = config.GetText("aclfile").empty();
+  if (wrote_users) users.NoteFilesInForce();
+  // Only the configuration files of the first shard define users.
+  if (ctx.keyspace.slots().sharded() && !commands::IsFirstShard(ctx.keyspace.metadata())) return {};
+  return wrote_users ? users.RecordSavedFile(ctx, /*has_record=*/true)
+                     : users.RecordSavedPassword(ctx);
 }
 
 void Rewrite(Context& ctx) {

@@ -78,8 +78,8 @@ constexpr health::Kind kCertificateExpiring = {
     "replace the files, and the node loads them without a restart"};
 constexpr health::Kind kUsersNotInForce = {
     "users-not-in-force", Severity::kWarning, kNoEffect,
-    "restart all voters with the same files, apply the change with ACL LOAD, ACL SETUSER or "
-    "CONFIG SET requirepass, or correct the file"};
+    "restart the voters that the message names, if any; otherwise apply the change with ACL LOAD, "
+    "ACL SETUSER or CONFIG SET requirepass, or correct the file"};
 constexpr health::Kind kSettingsNotInForce = {
     "settings-not-in-force", Severity::kWarning, kNoEffect,
     "restart all voters with the same value, apply it with CONFIG SET, or save the value in force "
@@ -263,7 +263,8 @@ void ServerConditions::Check(health::ConditionList& out) {
   out.Check(kSaveFailed,
             If(failed, "the RDB file was not written: " + std::string(saved.message())));
   out.Check(kEventsLost, parts_.engine->applier().events().fault());
-  out.Check(kEventsStopped, parts_.engine->applier().events().DescribeStopped());
+  const bool rules_stop = parts_.engine->node().feature_level() >= keyspace::kLevelOfVersion14;
+  out.Check(kEventsStopped, rules_stop ? parts_.engine->applier().events().DescribeStopped() : "");
   out.Check(kEventsBacklog, parts_.event_trimmer.DescribeBacklog(), {.after_ms = 1000});
   out.Check(kFaultInjected, parts_.hooks.faults ? parts_.hooks.faults->Describe() : "");
   parts_.search.CheckConditions(out);

@@ -404,29 +404,45 @@ void ClusterConfig::ProposeFirstUsers() {
   engine_.node().Kick(request::ThreadMayBlock());
 }
 
-acl::AclUserTable ClusterConfig::UsersOfFiles() const {
-  acl::AclUserTable users = configured_users_.table();
+acl::AclUserTable ClusterConfig::UsersOfFiles(acl::AclUserTable users) const {
   if (!configured_users_.password_file_hash().empty()) users.erase(std::string(acl::kDefaultUser));
   return users;
 }
 
 void ClusterConfig::FindUserChanges() {
-  if (!serial_at_start_) return;
+  if (!users_compared_) return;
   const keyspace::Metadata& metadata = engine_.keyspace().metadata();
-  if (auto record = metadata.Find(acl::kFileRecordItem); record != file_record_) {
-    file_record_ = std::move(record);
-    user_changes_ = acl::FindFileChanges(metadata, UsersOfFiles());
+  const uint64_t times_outdated = configured_users_.times_outdated();
+  keyspace::Metadata::Text record = metadata.Find(acl::kFileRecordItem);
+  if (record == file_record_ && times_outdated == times_outdated_) return;
+  file_record_ = std::move(record);
+  times_outdated_ = times_outdated;
+  std::optional<acl::AclUserTable> files;
+  if (acl::HasSavedUsers(metadata)) {
+    if (Result<acl::AclUserTable> read = configured_users_.ReadNextTable(); read.ok())
+      files = *std::move(read);
   }
-  if (user_changes_.serial != *serial_at_start_ || configured_users_.table_outdated())
-    user_changes_.items.clear();
+  // The serial number misses a load or save between this node's start and its catching up.
+  if (files && *files != configured_users_.table()) serial_at_start_.reset();
+  user_changes_ = acl::FindFileChanges(metadata, UsersOfFiles(configured_users_.table()));
+  if (user_changes_.serial == serial_at_start_ && times_outdated == 0) return;
+
+  // A command has loaded or saved a file since this node started, or the node started alone. Until
+  // its next start, it changes no user, and only confirms the saved definitions that its files
+  // hold.
+  user_changes_ = files ? acl::FindFileChanges(metadata, UsersOfFiles(*files)) : acl::FileChanges();
+  std::erase_if(user_changes_.items, [this](const auto& change) {
+    return !user_changes_.record_only.contains(change.first);
+  });
 }
 
 std::vector<std::string> ClusterConfig::PlanUsers(const SettingsView& view) const {
   if (!view.has_peers || view.feature_level < keyspace::kLevelOfVersion14) return {};
   const keyspace::Metadata& metadata = engine_.keyspace().metadata();
   if (metadata.Find(acl::kFileRecordItem) == nullptr) {
-    return acl::MakeRecordUsersCommand(acl::RecordMode::kFirst,
-                                       acl::InferAgreedUsers(metadata, UsersOfFiles()));
+    return acl::MakeRecordUsersCommand(
+        acl::RecordMode::kFirst,
+        acl::InferAgreedUsers(metadata, UsersOfFiles(configured_users_.table())));
   }
   std::vector<std::string> write;
   for (const auto& [user, item] : user_changes_.items) {
@@ -564,7 +580,9 @@ void ClusterConfig::MaintainSettings() {
   {
     std::string description = Describe(*view);
     std::set<raft::NodeId> ids;
-    for (const uint64_t change : DigestsOf(user_changes_)) {
+    for (const auto& [user, item] : user_changes_.items) {
+      if (user_changes_.record_only.contains(user)) continue;
+      const uint64_t change = DigestOfChange(user_changes_.serial, user, item);
       for (const raft::NodeId id : view->Lacking(change)) ids.insert(id);
     }
     std::string awaited;

@@ -107,8 +107,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   // lock.
   void ReportUsers();
   void ProposeFirstUsers();
-  // Returns the configured users, except for a default user that requirepass-file defines.
-  acl::AclUserTable UsersOfFiles() const;
+  // Returns `users`, except for a default user that requirepass-file defines.
+  acl::AclUserTable UsersOfFiles(acl::AclUserTable users) const;
   // Brings user_changes_ up to date.
   void FindUserChanges();
   // Returns the write that applies the changed users on which all voters agree, or that begins the
@@ -143,7 +143,8 @@ class ClusterConfig final : private raft::ReadWaiter {
   // The serial number of the record of the files when this node caught up. Absent until then.
   std::optional<uint64_t> serial_at_start_;
   keyspace::Metadata::Text file_record_;  // The text from which user_changes_ was found.
-  acl::FileChanges user_changes_;         // Has no items once this node's files are outdated.
+  uint64_t times_outdated_ = 0;           // ConfiguredUsers::times_outdated at that time.
+  acl::FileChanges user_changes_;
   mutable Mutex mu_;
   std::string voters_awaited_by_users_ KIWI_GUARDED_BY(mu_);
   std::string pending_settings_ KIWI_GUARDED_BY(mu_);

@@ -23,6 +23,7 @@
 #include "config/config.h"
 #include "config/secret.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
@@ -224,15 +225,14 @@ void Load(Context& ctx) {
   if (loaded->contains(acl::kDefaultUser)) users.ReleaseDefault();
   ctx.server->configured_users->NoteFilesInForce();
   AuditLoad(ctx, before);
-  ctx.server->configured_users->RecordSavedFile(ctx);
 }
 
 void AclSave(Context& ctx) {
   acl::ConfiguredUsers& configured = *ctx.server->configured_users;
   const Status saved =
       configured.SaveFile([&ctx](const auto& write) { return RecordFile(ctx, write); });
-  if (saved.ok()) configured.RecordSavedFile(ctx);
-  ReplyFileStatus(ctx, saved);
+  const bool has_record = !ctx.keyspace.slots().sharded();
+  ReplyFileStatus(ctx, saved.ok() ? configured.RecordSavedFile(ctx, has_record) : saved);
 }
 
 // --- permissions ---

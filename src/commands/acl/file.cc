@@ -376,27 +376,55 @@ Result<AclUserTable> ConfiguredUsers::ReadFile() const {
   return users;
 }
 
-void ConfiguredUsers::RecordSavedFile(commands::Context& ctx) {
-  NoteTableOutdated();
-  // Only the files of voters count. If theirs never had a user, they cannot have removed it.
-  const commands::ClusterState cluster = ctx.server->describe_cluster();
-  if (cluster.self() == nullptr || !cluster.self()->voter) return;
+Result<AclUserTable> ConfiguredUsers::ReadNextTable() const {
   UserOptions next_start = config_.Read(UserRows);
   next_start.password = config_.Configured("requirepass").value_or(config::Value()).text;
   next_start.lines = config_.Configured("user").value_or(config::Value()).words;
-  const Result<AclUserTable> users =
-      next_start.file.empty() ? ReadUsersOf(config_, next_start) : ReadFile();
-  if (!users.ok() || ctx.server->feature_level() < keyspace::kLevelOfVersion14 ||
-      AreRecordedAsSaved(ctx.keyspace.metadata(), *users))
-    return;
-  const std::vector<std::string> write = MakeRecordUsersCommand(RecordMode::kSaved, *users);
+  return ReadUsersOf(config_, next_start);
+}
+
+namespace {
+
+Status WriteFileRecord(commands::Context& ctx, RecordMode mode, const AclUserTable& users,
+                       bool has_record) {
+  if (ctx.server->describe_cluster().self() == nullptr ||
+      ctx.server->feature_level() < keyspace::kLevelOfVersion14 ||
+      (has_record && AreRecorded(ctx.keyspace.metadata(), mode, users)))
+    return {};
+  const std::vector<std::string> write = MakeRecordUsersCommand(mode, users);
   const std::vector<std::string_view> args(write.begin(), write.end());
-  if (!ctx.server->keyspace->Write(0, args).starts_with('+')) {
-    KIWI_LOG(
-        kWarn,
-        "cannot record which ACL users the file has; repeat the command outside a transaction, "
-        "while the cluster has a leader");
-  }
+  const std::string reply = ctx.server->keyspace->Write(0, args);
+  if (reply.starts_with('+')) return {};
+  const std::string cause =
+      reply.empty() ? "not allowed inside a transaction" : reply.substr(1, reply.find('\r') - 1);
+  return {StatusCode::kUnavailable,
+          fmt::format("The file was written, but the cluster could not record its users ({}). "
+                      "Repeat the command outside a transaction, while the cluster has a leader",
+                      cause)};
+}
+
+}  // namespace
+
+Status ConfiguredUsers::RecordSavedFile(commands::Context& ctx, bool has_record) {
+  NoteTableOutdated();
+  KIWI_ASSIGN_OR_RETURN(const AclUserTable users, ReadNextTable());
+  return WriteFileRecord(ctx, RecordMode::kSaved, users, has_record);
+}
+
+Status ConfiguredUsers::RecordSavedPassword(commands::Context& ctx) {
+  const UserOptions options = config_.Read(UserRows);
+  if (options.password.empty() || !password_file_hash_.empty() ||
+      !IsPasswordInForce(options.password))
+    return {};
+  // The aclfile may have edits that are not in force, so its own default user is not recorded.
+  const Result<AclUserTable> listed = ReadAclFile(options);
+  if (!listed.ok() || listed->contains(kDefaultUser)) return {};
+  const AclUserRules saved = DefaultUserOf(options);
+  const auto started = table_.find(kDefaultUser);
+  if (times_outdated() != 0 || started == table_.end() || started->second != saved)
+    NoteTableOutdated();
+  return WriteFileRecord(ctx, RecordMode::kPassword, {{std::string(kDefaultUser), saved}},
+                         /*has_record=*/true);
 }
 
 namespace {

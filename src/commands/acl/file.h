@@ -2,6 +2,7 @@
 #pragma once
 
 #include <atomic>
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -75,8 +76,11 @@ class ConfiguredUsers {
   void SetOptions(const UserOptions& options);
   // Notes that table() no longer describes the files. Call it before ACL LOAD, ACL SAVE or CONFIG
   // REWRITE records their users.
-  void NoteTableOutdated() { table_outdated_ = true; }
-  bool table_outdated() const { return table_outdated_; }
+  void NoteTableOutdated() { ++table_outdated_; }
+  // Returns the number of calls of NoteTableOutdated.
+  uint64_t times_outdated() const { return table_outdated_; }
+  // Returns the users with which this node would start now. Reads the aclfile, if there is one.
+  Result<AclUserTable> ReadNextTable() const;
 
   // If the configuration defines a default user, makes logins use that definition for as long as
   // the cluster's default user needs no password.
@@ -103,9 +107,14 @@ class ConfiguredUsers {
   using LogWrite = FunctionRef<Status(const std::vector<std::string>&)>;
   Result<AclUserTable> ReadFile() const;
   Status SaveFile(LogWrite log_write);
-  // Records the users in a voter's file after ACL LOAD, ACL SAVE or CONFIG REWRITE, so that their
-  // removal takes effect later. A failure is only logged, because the command has succeeded.
-  void RecordSavedFile(commands::Context& ctx);
+  // Records the users in the file after ACL SAVE or CONFIG REWRITE, so that their removal takes
+  // effect later. Fails inside a transaction and without a leader, unless they are recorded
+  // already.
+  // `has_record` is false if this node may be outside the first shard, which alone has the record.
+  Status RecordSavedFile(commands::Context& ctx, bool has_record);
+  // Records only requirepass, after a CONFIG REWRITE that has left the users to the aclfile. This
+  // node must have the record.
+  Status RecordSavedPassword(commands::Context& ctx);
   // Return kKnownFileCommand and kEditedUsersCommand for the aclfile as it is now. They return no
   // words if there is no valid file, or if this is not a cache, since only a cache heals by itself.
   std::vector<std::string> MakeKnownFileCommand() const;
@@ -130,7 +139,7 @@ class ConfiguredUsers {
   const AclUserTable table_;
   const std::string password_file_hash_;
   std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
-  std::atomic<bool> table_outdated_{false};
+  std::atomic<uint64_t> table_outdated_{0};
   Mutex mu_;
   std::string password_ KIWI_GUARDED_BY(mu_);
   std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);

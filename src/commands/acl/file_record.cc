@@ -15,7 +15,8 @@ namespace {
 
 using keyspace::Metadata;
 
-constexpr std::string_view kRecordModes[] = {"first", "saved", "forget"};  // By RecordMode.
+// By RecordMode.
+constexpr std::string_view kRecordModes[] = {"first", "saved", "forget", "password"};
 
 // A definition is the text of a user's metadata item, or empty if the file lacks the user.
 struct RecordedUser {
@@ -24,9 +25,6 @@ struct RecordedUser {
   std::optional<std::string> saved;
 
   const std::string& latest() const { return saved ? *saved : agreed; }
-  bool IsChangedBy(std::string_view item) const {
-    return item != agreed || (item.empty() && !latest().empty());
-  }
   static auto Fields(auto& u) { return std::tie(u.name, u.agreed, u.saved); }
 };
 
@@ -71,16 +69,24 @@ std::string DefinitionIn(const AclUserTable& users, std::string_view name) {
 }
 
 // Returns true if the record has changed.
-bool NoteSavedUsers(const AclUserTable& users, FileRecord* record) {
+bool NoteSavedUsers(RecordMode mode, const AclUserTable& users, FileRecord* record) {
   bool changed = false;
   record->Extend(users);
   for (auto& [name, user] : record->users) {
+    if (mode == RecordMode::kPassword && name != kDefaultUser) continue;
     std::string item = DefinitionIn(users, name);
     if (item == user.latest() || (item.empty() && name == kDefaultUser)) continue;
     user.saved = std::move(item);
     changed = true;
   }
   return changed;
+}
+
+void UpdateSavedUsers(Metadata& metadata, RecordMode mode, const AclUserTable& users) {
+  std::optional<FileRecord> record = FileRecord::Read(metadata);
+  if (!record || !NoteSavedUsers(mode, users, &*record)) return;
+  ++record->serial;
+  record->Write(metadata);
 }
 
 // Returns `present` with the parts that differ between the two definitions taken from `after`. So a
@@ -124,7 +130,7 @@ void ApplyFileChanges(Metadata& metadata, uint64_t serial, const std::set<std::s
   for (const std::string& name : names) {
     RecordedUser& user = record->users[name];
     std::string item = DefinitionIn(users, name);
-    if (!user.IsChangedBy(item)) continue;
+    if (item == user.agreed) continue;
     if (item != user.latest())
       ChangeDefinition(metadata, name, user.latest(), item.empty() ? nullptr : &users.at(name));
     user = {.name = name, .agreed = std::move(item), .saved = std::nullopt};
@@ -164,6 +170,8 @@ void ApplyFileRecordCommand(Metadata& metadata, commands::Args args, resp::Reply
     if (metadata.Find(kFileRecordItem) == nullptr) RecordAgreedUsers(metadata, users);
   } else if (is(RecordMode::kSaved)) {
     RecordSavedUsers(metadata, users);
+  } else if (is(RecordMode::kPassword)) {
+    UpdateSavedUsers(metadata, RecordMode::kPassword, users);
   } else if (is(RecordMode::kForget)) {
     ForgetFiles(metadata);
   } else {
@@ -176,12 +184,22 @@ FileChanges FindFileChanges(const Metadata& metadata, const AclUserTable& files)
   std::optional<FileRecord> record = FileRecord::Read(metadata);
   if (!record) return {};
   record->Extend(files);
-  FileChanges changes{.serial = record->serial, .items = {}};
+  FileChanges changes{.serial = record->serial, .items = {}, .record_only = {}};
   for (const auto& [name, user] : record->users) {
     std::string item = DefinitionIn(files, name);
-    if (user.IsChangedBy(item)) changes.items[name] = std::move(item);
+    if (item == user.agreed) continue;
+    if (item == user.latest() || (item.empty() && name == kDefaultUser))
+      changes.record_only.insert(name);
+    changes.items[name] = std::move(item);
   }
   return changes;
+}
+
+bool HasSavedUsers(const Metadata& metadata) {
+  const std::optional<FileRecord> record = FileRecord::Read(metadata);
+  return record && std::ranges::any_of(record->users, [](const auto& user) {
+           return user.second.latest() != user.second.agreed;
+         });
 }
 
 AclUserTable InferAgreedUsers(const Metadata& metadata, const AclUserTable& files) {
@@ -209,17 +227,15 @@ void RecordAgreedUsers(Metadata& metadata, const AclUserTable& users) {
 
 void RecordSavedUsers(Metadata& metadata, const AclUserTable& users) {
   metadata.Set(kNamesInFile, JoinNames(users));
-  std::optional<FileRecord> record = FileRecord::Read(metadata);
-  if (!record || !NoteSavedUsers(users, &*record)) return;
-  ++record->serial;
-  record->Write(metadata);
+  UpdateSavedUsers(metadata, RecordMode::kSaved, users);
 }
 
-bool AreRecordedAsSaved(const Metadata& metadata, const AclUserTable& users) {
+bool AreRecorded(const Metadata& metadata, RecordMode mode, const AclUserTable& users) {
   const Metadata::Text names = metadata.Find(kNamesInFile);
+  if (mode == RecordMode::kSaved && (names != nullptr ? *names : std::string()) != JoinNames(users))
+    return false;
   std::optional<FileRecord> record = FileRecord::Read(metadata);
-  return (names != nullptr ? *names : std::string()) == JoinNames(users) &&
-         !(record && NoteSavedUsers(users, &*record));
+  return !(record && NoteSavedUsers(mode, users, &*record));
 }
 
 void ForgetFiles(Metadata& metadata) {

@@ -4,14 +4,15 @@
 //
 // For each user, the record holds the definition on which the voters last agreed. If ACL LOAD, ACL
 // SAVE or CONFIG REWRITE has since put another one into a file, it holds that too. Neither of the
-// two counts as a change, so a restarted container may have the file of its image again. A user
-// that the files lack counts as removed if the record has either.
+// two changes the user, so a restarted container may have the file of its image again. Once the
+// files of all voters hold the saved definition, it becomes the agreed one.
 //
 // Only the applier may call the functions that change `metadata`.
 #pragma once
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -23,10 +24,11 @@ namespace kiwi::acl {
 
 inline constexpr std::string_view kFileRecordItem = "users-configured";
 
-// Creates a missing record, calls RecordSavedUsers, or calls ForgetFiles.
-// Arguments: (first | saved | forget) [<user> <item>] ...
+// Creates a missing record, calls RecordSavedUsers, or calls ForgetFiles. The mode `password` works
+// like `saved`, but only for the default user.
+// Arguments: (first | saved | forget | password) [<user> <item>] ...
 inline constexpr std::string_view kRecordUsersCommand = "_users-record";
-enum class RecordMode : uint8_t { kFirst, kSaved, kForget };
+enum class RecordMode : uint8_t { kFirst, kSaved, kForget, kPassword };
 std::vector<std::string> MakeRecordUsersCommand(RecordMode mode, const AclUserTable& users);
 
 // Puts changed definitions into effect, unless the record has another serial number by now. An
@@ -43,9 +45,12 @@ struct FileChanges {
   // that were read before then are outdated.
   uint64_t serial = 0;
   std::map<std::string, std::string> items;  // By user. Empty for a removed user.
+  std::set<std::string> record_only;         // The users whose item would change only the record.
 };
 // Returns no changes if there is no record.
 FileChanges FindFileChanges(const keyspace::Metadata& metadata, const AclUserTable& files);
+// Returns true if the record has a saved definition on which the voters have not agreed yet.
+bool HasSavedUsers(const keyspace::Metadata& metadata);
 
 // Returns the users with which a cluster that has no record begins it. They differ from `files`
 // only where that cannot undo a command: in the users that have left the files, in those that have
@@ -57,8 +62,8 @@ void RecordAgreedUsers(keyspace::Metadata& metadata, const AclUserTable& users);
 // Records that one node's file defines exactly these users, who are in force. A missing default
 // user keeps its record. Without a record, only updates kNamesInFile.
 void RecordSavedUsers(keyspace::Metadata& metadata, const AclUserTable& users);
-// Returns true if RecordSavedUsers would change nothing.
-bool AreRecordedAsSaved(const keyspace::Metadata& metadata, const AclUserTable& users);
+// Returns true if kRecordUsersCommand would change nothing. `mode` is kSaved or kPassword.
+bool AreRecorded(const keyspace::Metadata& metadata, RecordMode mode, const AclUserTable& users);
 // Makes all users count as created by commands, so that files which lack them do not remove them.
 void ForgetFiles(keyspace::Metadata& metadata);
 

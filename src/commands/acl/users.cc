@@ -379,6 +379,7 @@ void ReplaceUsers(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, u
     if (!users.contains(name)) DeleteUser(metadata, name);
   }
   StoreFile(metadata, users, level);
+  if (HasFileRecord(level)) RecordSavedUsers(metadata, users);
   reply.Ok();
 }
 

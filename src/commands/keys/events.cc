@@ -179,7 +179,9 @@ void EventsList(Context& ctx) {
     ctx.reply.Bulk("author");
     rule.author ? ctx.reply.Bulk(*rule.author) : ctx.reply.Null();
     ctx.reply.Bulk("stopped");
-    ctx.reply.Integer(WhyRuleIsStopped(ctx.keyspace.metadata(), rule).empty() ? 0 : 1);
+    const bool stopped = ctx.server->feature_level() >= keyspace::kLevelOfVersion14 &&
+                         !WhyRuleIsStopped(ctx.keyspace.metadata(), rule).empty();
+    ctx.reply.Integer(stopped ? 1 : 0);
   }
 }
 

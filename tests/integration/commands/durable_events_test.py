@@ -13,7 +13,8 @@ from testing.ctl import ctl, refusal, succeeded
 from testing.events import add_rule, events_in
 from testing.replication import follow
 from testing.resp import as_dict, error_of, info, ok, pairs
-from testing.upgrades import HOLD, RELEASED_LEVEL
+from testing.shards import Shards
+from testing.upgrades import HOLD, RELEASED_LEVEL, feature_level
 from testing.wait import wait_until
 
 pytestmark = pytest.mark.smoke
@@ -201,6 +202,26 @@ def test_a_rule_stops_while_its_author_lacks_the_right_to_its_keys(start_cluster
     ok(leader.command("SET", "k-again", 1))
     assert events_in(follower.command, "log")[-1][2] == "k-again"
     wait_equal(cluster.servers)
+
+
+def test_a_rule_does_not_stop_on_a_shard_of_an_older_level():
+    with Shards(shards=1, args={HOLD: RELEASED_LEVEL}) as shards:
+        shards.add_shard()
+        shards.migrate(0, 1, 8000, 16383)
+        first, old = shards.servers
+        first.stop()
+        del first.args[HOLD]
+        first.start()
+        wait_until("the first shard is ahead", lambda: feature_level(first) > RELEASED_LEVEL)
+        ok(shards.admin("ACL", "SETUSER", "author", "on", "nopass", "~*", "+@all"))
+        with first.client() as client:
+            ok(client.command("AUTH", "author", ""))
+            add_rule(client.command, "{a}log", "{a}k")
+        ok(shards.admin("ACL", "DELUSER", "author"))
+        wait_until("the author is gone", lambda: old.command("ACL", "USERS") == [b"default"])
+        ok(old.command("SET", "{a}k", 1))
+        assert old.command("XLEN", "{a}log") == 1
+        assert (listed(first, "stopped"), listed(old, "stopped")) == ([1], [0])
 
 
 def test_a_rule_of_an_older_level_has_no_author_and_names_its_readers(start_node):

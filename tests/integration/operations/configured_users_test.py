@@ -5,7 +5,7 @@ import pytest
 
 from testing.cluster import STEADY, Cluster
 from testing.ctl import ctl, recover, succeeded
-from testing.resp import as_dict, ok
+from testing.resp import as_dict, error_of, ok
 from testing.server import ConfiguredServer, Server
 from testing.shards import Shards
 from testing.upgrades import HOLD, RELEASED_LEVEL
@@ -55,6 +55,13 @@ def restart_and_settle(nodes, samples, args=None):
     restart(nodes, (args or {}) | {"maxmemory-samples": samples})
     wait_until("the setting is in force",
                lambda: admin(nodes[0], "CONFIG", "GET", "maxmemory-samples")[1] == b"%d" % samples, pause=0.25)
+
+
+def await_agreement(nodes, user):
+    """Waits until the cluster has recorded that the files of all voters hold a new definition of the user."""
+    line = f"all voters have a new definition of an ACL user user={user}"
+    wait_until("the voters agree", lambda: any(line in node.log.read_text() for node in nodes))
+    ok(admin(nodes[0], "ACL", "SETUSER", "admin"))
 
 
 @pytest.fixture
@@ -108,9 +115,75 @@ def test_a_loaded_or_saved_file_is_not_undone_and_its_users_can_be_removed(file)
     ok(admin(nodes[0], "ACL", "SETUSER", "app", "resetpass", ">manual"))
     restart_and_settle(nodes, 6)
     await_logins(nodes, ["app manual", "loaded old", "saved old"], ["leaver old"])
+    await_agreement(nodes, "saved")
     file.write_text("".join(line for line in file.read_text().splitlines(True) if "user saved" not in line))
     restart(nodes)
     await_logins(nodes, ["app manual", "loaded old"], ["saved old"])
+
+
+def test_a_user_that_only_one_voter_has_saved_outlives_that_file(tmp_path):
+    nodes = Cluster(STEADY).servers
+    for node in nodes:
+        node.args["aclfile"] = tmp_path / f"{node.id}.acl"
+        node.args["aclfile"].write_text(ADMIN)
+        node.start(wait=False)
+    await_logins(nodes, ["admin admin"])
+    ok(admin(nodes[0], "ACL", "SETUSER", "saved", "on", ">old", "+@all"))
+    ok(admin(nodes[0], "ACL", "SAVE"))
+    nodes[0].args["aclfile"].write_text(ADMIN)
+    restart_and_settle(nodes, 6)
+    await_logins(nodes, ["saved old"])
+
+
+def test_reverting_the_files_of_all_voters_undoes_a_load(file):
+    nodes, original = start({"aclfile": file}), file.read_text()
+    file.write_text(ADMIN + "user app on >new +@all\nuser added on >new +@all\n")
+    ok(admin(nodes[0], "ACL", "LOAD"))
+    await_agreement(nodes, "app")
+    file.write_text(original)
+    restart(nodes)
+    await_logins(nodes, ["app old", "leaver old"], ["app new", "added new"])
+
+
+@pytest.mark.parametrize("users", ["lines", "aclfile"])
+def test_reverting_the_file_undoes_a_rewritten_password(users, file):
+    original = "requirepass old\n" + (ADMIN if users == "lines" else f"aclfile {file}\n")
+    nodes = [ConfiguredServer(original, node.args) for node in Cluster(STEADY).servers]
+    for node in nodes:
+        node.start(wait=False)
+    await_logins(nodes, ["old"])
+    for node in nodes:
+        ok(admin(node, "CONFIG", "SET", "requirepass", "new"))
+        ok(admin(node, "CONFIG", "REWRITE"))
+    await_agreement(nodes, "default")
+    for node in nodes:
+        node.file.write_text(original)
+    restart(nodes)
+    await_logins(nodes, ["old"], ["new"])
+
+
+@pytest.mark.parametrize("command", ["LOAD", "SAVE"])
+def test_a_user_that_another_shard_has_loaded_or_saved_can_be_removed(command, file):
+    original = file.read_text()
+    with Shards(args={"aclfile": file}) as shards:
+        nodes = shards.servers
+        if command == "LOAD":
+            file.write_text(original + "user added on >new +@all\n")
+        else:
+            ok(admin(nodes[1], "ACL", "SETUSER", "added", "on", ">new", "+@all"))
+        ok(admin(nodes[1], "ACL", command))
+        await_agreement(nodes, "added")
+        file.write_text(original)
+        restart(nodes[:1])
+        await_logins(nodes, ["app old"], ["added new"])
+
+
+def test_a_save_that_cannot_be_recorded_fails(start_node, file):
+    with start_node({"aclfile": file}).client() as client:
+        ok(client.command("ACL", "SETUSER", "saved"))
+        replies = client.pipeline([("MULTI",), ("ACL", "SAVE"), ("EXEC",)])
+        assert "could not record its users" in error_of(replies[-1][0])
+        ok(client.command("ACL", "SAVE"))
 
 
 @pytest.mark.slow
