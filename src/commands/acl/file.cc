@@ -387,8 +387,7 @@ namespace {
 
 Status WriteFileRecord(commands::Context& ctx, RecordMode mode, const AclUserTable& users,
                        bool has_record) {
-  if (ctx.server->describe_cluster().self() == nullptr ||
-      ctx.server->feature_level() < keyspace::kLevelOfVersion14 ||
+  if (ctx.server->feature_level() < keyspace::kLevelOfVersion14 ||
       (has_record && AreRecorded(ctx.keyspace.metadata(), mode, users)))
     return {};
   const std::vector<std::string> write = MakeRecordUsersCommand(mode, users);
