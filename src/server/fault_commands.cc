@@ -69,8 +69,10 @@ void FaultInject(Context& ctx) {
   const Args words = ctx.args.subspan(1);
   const Result<server::FaultOrder> order = faults->Parse(words);
   if (!order.ok()) return ReplyFaultError(ctx, order.status());
-  if (const Status ends = FaultCallsOf(ctx).CheckEnds(*order); !ends.ok())
-    return ReplyFaultError(ctx, ends);
+  if (ctx.server->components != nullptr) {
+    if (const Status ends = FaultCallsOf(ctx).CheckEnds(*order); !ends.ok())
+      return ReplyFaultError(ctx, ends);
+  }
   if (order->node != faults->node())
     return ReplyFaultNumber(ctx, FaultCallsOf(ctx).Inject(order->node, words, ctx.session->user()));
   const Result<server::ActiveFault> fault = faults->Prepare(*order);

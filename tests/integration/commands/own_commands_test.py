@@ -58,7 +58,7 @@ def test_a_user_of_a_file_needs_a_grant_for_backups(start_node, tmp_path):
     file.write_text("user app on >pw ~app:* +@all -sync -psync\nuser plain on >pw +@all -@dangerous\n")
     said = subprocess.check_output([paths.kiwi_server(), "--check-config", "--aclfile", file, "--dir", tmp_path],
                                    text=True)
-    assert re.search("the user app .* raft.fetch_backup", said) and "plain" not in said
+    assert re.findall(r"the user (\w+) .* raft.fetch_backup", said) == ["app"]
     node = start_node({"aclfile": file})
 
     def back_up():

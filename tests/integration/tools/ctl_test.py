@@ -192,7 +192,7 @@ def test_maps_are_readable(start_node):
     def run(*words):
         return ctl("--node", f"127.0.0.1:{node.port}", *words).stdout
     assert re.search(r"^bytes +\d+$", run("backup", node.folder / "copy"), re.M)
-    assert run("fault", "inject", "delay", "ms", "5", "to", "2") == "1\n"
+    assert run("fault", "inject", "delay", "ms", "5", "from", "1") == "1\n"
     assert re.search(r"^kind +delay\n(.*\n)*amount +5$", run("fault", "list"), re.M)
     assert re.search(r"^event +inject delay", run("fault", "log"), re.M)
     lost = ctl("--node", f"127.0.0.1:{node.port}", "fault", "inject", "crash")

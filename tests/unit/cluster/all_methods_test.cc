@@ -75,7 +75,8 @@ TEST_F(AllMethodsTest, MalformedRequestGetsAnError) {
     EXPECT_FALSE(carrier.methods.empty()) << carrier.name;
     for (const rpc::Spec& method : carrier.methods) {
       // The requests of these methods are plain strings, which the carrier cannot check.
-      const bool takes_any = method.name == "members.settings" || method.name == "leader.echo";
+      const bool takes_any = method.name == "members.settings" || method.name == "leader.echo" ||
+                             method.name == "keys.accesses";
       for (const std::string& request : malformed) {
         EXPECT_EQ(Call(carrier, method, request).code(),
                   takes_any ? StatusCode::kOk : StatusCode::kSerialization)

@@ -88,7 +88,7 @@ TEST(DataLabel, DecidesEveryCombination) {
     testing::Touch(place.log_path + "/lost+found/x");
     testing::Touch(place.log_path + "/kiwi.lock");
     if (c.log) testing::Touch(place.log_path + "/CURRENT");
-    if (c.state) testing::Touch(dir.path() + "/state/CURRENT");
+    if (c.state) testing::Touch(dir.path() + "/state/db-1/CURRENT");
     if (c.label) {
       ASSERT_TRUE(WriteDataLabel(dir.path(), *c.label).ok());
     }
