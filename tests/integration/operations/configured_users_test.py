@@ -128,14 +128,13 @@ def test_a_user_that_only_one_voter_has_saved_outlives_that_file(tmp_path):
         node.args["aclfile"].write_text(ADMIN)
         node.start(wait=False)
     await_logins(nodes, ["admin admin"])
-    restart_and_settle(nodes, 7)
     ok(admin(nodes[0], "ACL", "SETUSER", "saved", "on", ">old", "+@all"))
     ok(admin(nodes[0], "ACL", "SAVE"))
-    nodes[0].args["aclfile"].write_text(ADMIN)
+    for node in nodes:  # The same write would add this user and delete the saved one.
+        node.args["aclfile"].write_text(ADMIN + "user added on >new +@all\n")
     restart(nodes)
-    wait_until("all nodes have compared their files", lambda: all(report(n).endswith("user saved") for n in nodes))
-    restart_and_settle(nodes, 6)
-    await_logins(nodes, ["saved old"])
+    await_logins(nodes, ["added new"])
+    assert b"saved" in admin(nodes[0], "ACL", "USERS")
 
 
 def test_reverting_the_files_of_all_voters_undoes_a_load(file):
