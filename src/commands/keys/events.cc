@@ -9,7 +9,6 @@
 #include <vector>
 
 #include "base/fields.h"
-#include "base/glob.h"
 #include "base/text.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
@@ -74,15 +73,25 @@ bool ParseEventNames(Context& ctx, std::string_view list, Rule* rule) {
   return true;
 }
 
+// A rule runs as long as its author could add it, so these two checks also decide results of apply.
+bool MayAppend(const acl::AclPermissions& permissions, int db, std::string_view stream) {
+  const std::string_view append[] = {"xadd", stream, "*", "", ""};
+  return !permissions.Check(*CommandTable::Get().Find(append), append, db);
+}
+
+bool MayFollowPrefix(const acl::AclPermissions& permissions, int db, const std::string& prefix) {
+  const std::string_view add[] = {"events", "add", "", "prefix", prefix, "on", "*", "maxlen", "1"};
+  return permissions.AllowsPrefixes(*CommandTable::Get().Find(add), add, db, {&prefix, 1},
+                                    kKeyAccess);
+}
+
 std::string_view DenialOfStream(const PermittedCall& call) {
-  const std::string_view append[] = {"xadd", call.args[2], "*", "", ""};
-  if (!call.permissions.Check(*CommandTable::Get().Find(append), append, call.db)) return {};
+  if (MayAppend(call.permissions, call.db, call.args[2])) return {};
   return "NOPERM No permissions to run XADD on the stream";
 }
 
 std::string_view DenialOfRule(const PermittedCall& call) {
-  const std::string prefix(call.args[4]);
-  if (call.permissions.AllowsPrefixes(call.command, call.args, call.db, {&prefix, 1}, kKeyAccess))
+  if (MayFollowPrefix(call.permissions, call.db, std::string(call.args[4])))
     return DenialOfStream(call);
   return "NOPERM No permissions to read all keys with the prefix";
 }
@@ -214,20 +223,6 @@ void TrimEvents(Context& ctx) {
               {.args = trim, .db = ctx.db.index(), .access = ctx.db.access()}, ctx.reply);
 }
 
-// Returns true if a selector gives `access` in the rule's database to the keys that `matches`
-// accepts a pattern for. Which commands it allows depends on the build, so that does not count.
-bool AuthorHasAccess(const acl::AclUserRules& author, const Rule& rule, acl::KeyAccess access,
-                     FunctionRef<bool(const std::string& pattern)> matches) {
-  return std::ranges::any_of(author.selectors, [&](const acl::AclSelectorRules& selector) {
-    const auto grants = [&](const acl::AclKeyPattern& key) {
-      return (key.access & access) != 0 && matches(key.pattern);
-    };
-    return !selector.commands.empty() &&
-           (!selector.databases || std::ranges::count(*selector.databases, rule.db) != 0) &&
-           (selector.all_keys || std::ranges::any_of(selector.keys, grants));
-  });
-}
-
 constexpr std::string_view kRulesCost = "O(N) where N is the number of rules";
 
 constexpr CommandSpec kEventsSubcommands[] = {
@@ -266,15 +261,9 @@ std::string_view WhyRuleIsStopped(const keyspace::Metadata& metadata,
   const acl::AclUserRef author = acl::UserInMetadata(metadata, *rule.author);
   if (author == nullptr) return "its author has been deleted";
   if (!author->rules.on) return "its author is disabled";
-  const auto covers = [&rule](const std::string& pattern) {
-    return GlobMatchesPrefix(pattern, rule.prefix);
-  };
-  if (!AuthorHasAccess(author->rules, rule, acl::kReadsKeys, covers))
-    return "its author may not read all keys with the prefix";
-  const auto names = [&rule](const std::string& pattern) {
-    return GlobMatch(pattern, rule.stream);
-  };
-  if (!AuthorHasAccess(author->rules, rule, acl::kWritesKeys, names))
+  if (!MayFollowPrefix(author->permissions, static_cast<int>(rule.db), rule.prefix))
+    return "its author may not add a rule for all keys with the prefix";
+  if (!MayAppend(author->permissions, static_cast<int>(rule.db), rule.stream))
     return "its author may not write the stream";
   return {};
 }

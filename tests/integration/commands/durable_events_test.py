@@ -184,7 +184,8 @@ def test_a_rule_stops_while_its_author_lacks_the_right_to_its_keys(start_cluster
         ok(client.command("AUTH", "author", ""))
         add_rule(client.command, "log", "k")
     revocations = [f"SETUSER author {rules}" for rules in (
-        "off", "resetkeys ~k1* ~log", "resetkeys %W~k* ~log", "resetkeys ~k* %R~log", "db=1", "nocommands")]
+        "off", "resetkeys ~k1* ~log", "resetkeys %W~k* ~log", "resetkeys ~k* %R~log", "db=1", "nocommands",
+        "resetkeys ~log (~k* +set)", "-@all +xrange")]
     revocations.append("DELUSER author")
     for count, revocation in enumerate(revocations, 1):
         ok(leader.command("ACL", *author))
