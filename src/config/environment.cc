@@ -93,7 +93,8 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
   constexpr size_t kLettersMin = 6;  // Shorter names resemble too many options.
   std::string words = AsciiLower(name.substr(kVariablePrefix.size()));
   std::ranges::replace(words, '_', '-');
-  if (words == "password") return IndexOf("requirepass");
+  if (words == "password" || words == "passwd" || words == "pass") return IndexOf("requirepass");
+  if (const std::optional<size_t> of_tls = FindOption("tls-" + words)) return of_tls;
   if (words == "password-file") return IndexOf("network.requirepass-file");
   const std::string nearest = words.size() < kLettersMin ? "" : NearestOption(words);
   return nearest.empty() ? std::nullopt : FindOption(nearest);

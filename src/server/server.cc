@@ -8,6 +8,7 @@
 #include "base/runtime/runtime.h"
 #include "cluster/shards/node/bus.h"
 #include "cluster/shards/sharding.h"
+#include "config/secret.h"
 #include "net/listener.h"
 #include "request/engine.h"
 #include "search/shards/sharded_search.h"
@@ -60,6 +61,15 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   }
   // Step down again, because the balancer may have made this node the leader meanwhile.
   parts.engine->node().handover().StepDown(parts.options.step_down_timeout_ms);
+}
+
+// A password that a command has set, or that has come with a backup, is in no configuration.
+Status CheckStoredPasswordProtects(const Components& parts) {
+  const acl::AclUserRef user = parts.users.Default();
+  const auto text_of = [&parts](std::string_view name) { return parts.view.config->GetText(name); };
+  if ((user->rules.on && user->rules.nopass) || !config::RaftPortAdmitsAnyone(text_of)) return {};
+  return {StatusCode::kConfig,
+          "the stored data have a password, and " + std::string(config::kPasswordNeedsSecret)};
 }
 
 }  // namespace
@@ -156,6 +166,7 @@ Status Server::StartComponents() {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
   KIWI_RETURN_IF_ERROR(parts_.cluster_config.Prepare());
+  KIWI_RETURN_IF_ERROR(CheckStoredPasswordProtects(parts_));
   // Start the span exporter before replaying the Raft log. Otherwise the replay would trace each
   // sampled request to the server log.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));

@@ -295,8 +295,11 @@ void IdentityService::UpdateGate(const NodeView& self) {
     KIWI_LOG(kWarn, "refusing clients state=\"{}\"", now.ToString());
   }
   if (now.advice == identity::Advice::kCreate) {
-    KIWI_LOG(kInfo, "if these nodes are new, create their cluster command=\"{}\"",
-             CreateCommand(self));
+    KIWI_LOG(
+        kInfo,
+        "if these nodes are new or a clone, create their cluster, and give kiwi-ctl their raft "
+        "secret and TLS certificate if they have them command=\"{}\"",
+        CreateCommand(self));
   }
 }
 

@@ -15,6 +15,7 @@ from testing.ports import free_port
 from testing.resp import error_of, ok
 from testing.server import LOG_ENGINES, ConfiguredServer, Server
 from testing.suites import slow_except
+from testing.wait import wait_until
 
 SECRET = "hush"  # Every secret of these tests contains this word.
 
@@ -68,6 +69,17 @@ def test_a_cluster_without_a_raft_secret_takes_no_password_at_run_time(start_nod
     for command in (("CONFIG", "SET", "requirepass", SECRET), ("ACL", "SETUSER", "default", f">{SECRET}")):
         assert "needs a raft.secret" in error_of(node.command(*command))
     assert node.command("PING") == "PONG"
+
+
+def test_a_stored_password_needs_a_raft_secret_too(start_node):
+    node = start_node(tls=False)
+    ok(node.command("CONFIG", "SET", "requirepass", SECRET))
+    node.stop()
+    node.args |= {"raft.port": free_port(), "raft.insecure": "no"}
+    assert "needs a raft.secret" in node.refused_start()
+    node.args["raft.secret"] = SECRET
+    node.start(wait=False)
+    wait_until("the password is accepted", lambda: node.check_alive() and node.ask("AUTH", SECRET) == "OK")
 
 
 def test_plain_text_between_machines_must_be_chosen_beside_tls_for_clients():
