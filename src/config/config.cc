@@ -407,7 +407,7 @@ Status Config::Rewrite() {
   if (const Result<std::unique_ptr<Config>> unchanged = ReadNextStart(text); unchanged.ok()) {
     for (size_t i = 0; i < Options().size(); ++i) {
       const Config& start = **unchanged;
-      if (!start.Configured(Options()[i].full_name) && start.At(i).text == values[i].text)
+      if (!start.IsExplicit(Options()[i].full_name) && start.At(i).text == values[i].text)
         values[i] = in_file[i];
     }
   }

@@ -25,7 +25,7 @@ inline constexpr std::string_view kRepairCommands = "config|set replicaof slaveo
 inline constexpr std::string_view kSlotCommands = "config|set cluster|setslot";
 
 inline constexpr OwnCommands kOwnCommands[] = {
-    {"events|list", "config|get acl|users"},
+    {"events|list", "acl|users"},
     {"events|", "config|set"},
     {"fault.", "debug config|set shutdown"},
     {"import|status", "info"},

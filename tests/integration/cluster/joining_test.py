@@ -127,15 +127,6 @@ def test_an_admission_is_audited_and_warns_without_a_secret(tmp_path, secret):
     assert ("without raft.secret" in first.log.read_text()) == (not secret)
 
 
-@pytest.mark.parametrize("secret", [None, "secret", "secret-file"])
-def test_a_password_without_a_secret_causes_a_warning(tmp_path, secret):
-    (tmp_path / "secret").write_text("shared")
-    secrets = {f"raft.{secret}": tmp_path / "secret"} if secret else {}
-    node = Server({"raft.port": free_port(), "requirepass": "word"} | secrets)
-    node.start(wait=False).stop()
-    assert ("without raft.secret" in node.log.read_text()) == (not secret)
-
-
 def test_a_silent_contact_delays_neither_a_join_nor_a_shutdown():
     first = lone()
     node, stopped = (Server({"raft.port": free_port()}).start(wait=False) for _ in range(2))

@@ -213,15 +213,15 @@ def test_unauthenticated_connections_to_the_raft_port_do_no_harm(cluster):
     assert len(leader.log_tail(1000).splitlines()) < 200, "a line for each is too many"
 
 
-def test_a_node_refuses_faults_on_the_links_of_others(start_node):
-    node = start_node({**FAULTS, "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes"})
+def test_a_node_refuses_faults_on_the_links_of_others(start_cluster):
+    node = start_cluster(FAULTS).nodes[3]
     for ends in ("from 1 to 2", "from 1 to *", "from *", "from * to *"):
         assert "only its own links" in node.command("FAULT.INJECT", "partition", *ends.split())
-    assert "the same node" in node.command("FAULT.INJECT", "delay", "from", 7, "to", 7)
-    for ends in ("from 1", "to 2", "from * to 7"):
+    assert "the same node" in node.command("FAULT.INJECT", "delay", "from", 3, "to", 3)
+    for ends in ("from 1", "to 2", "from * to 3"):
         node.command("FAULT.INJECT", "drop", *ends.split())
     listed = [(fault["from"], fault["to"]) for fault in map(as_dict, node.command("FAULT.LIST"))]
-    assert listed == [("1", "7"), ("7", "2"), ("*", "7")]
+    assert listed == [("1", "3"), ("3", "2"), ("*", "3")]
 
 
 def test_faults_use_configured_defaults_and_are_logged(start_node):

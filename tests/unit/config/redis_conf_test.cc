@@ -82,8 +82,11 @@ TEST_F(RedisConf, RefusesUnsupportedDirectives) {
 TEST_F(RedisConf, OneWarningListsTheOptionsWithoutEffect) {
   const auto config =
       Started("bind ::1\nappendonly no\nsave \"\"\nappendfsync no\n", {{"hz", {"10"}}});
-  EXPECT_THAT(config->warnings(),
-              ElementsAre(HasSubstr("raft.fsync=always options=\"appendfsync appendonly hz\"")));
+  EXPECT_THAT(
+      config->warnings(),
+      ElementsAre(HasSubstr("storage.backend=memory options=\"appendfsync appendonly hz\"")));
+  EXPECT_THAT(Started("bind ::1\nappendonly no\n")->warnings(),
+              ElementsAre(HasSubstr("raft.fsync=always options=\"appendonly\"")));
   EXPECT_THAT(Started("bind ::1\n")->warnings(), IsEmpty());
   EXPECT_THAT(Started("port 1\n")->warnings(), ElementsAre(HasSubstr("bind is not set")));
 }
