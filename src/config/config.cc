@@ -397,6 +397,10 @@ Status Config::Rewrite() {
   if (file_.empty()) return {StatusCode::kNotFound, "The server is running without a config file"};
   std::vector<Value> values = ValuesInForce();
   if (users_in_force_) values[IndexOf("user")] = LinesValue(users_in_force_());
+  // A password that a command has revoked must not overrule the line of the user default.
+  Value& password = values[IndexOf("requirepass")];
+  if (!values[IndexOf("user")].words.empty() && !password_in_force_(password.text))
+    password = DefaultValues()[IndexOf("requirepass")];
   std::string text;
   if (storage::Exists(file_)) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file_));

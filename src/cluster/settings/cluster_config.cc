@@ -309,17 +309,17 @@ std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
   const acl::AclUserRules present = acl::UserInMetadata(metadata, acl::kDefaultUser)->rules;
   const bool configured = wanted.contains(acl::kDefaultUser);
   const bool tracks_file = recorded != nullptr || configured;
-  // Without a metadata item, as after an upgrade, a configured password is presumed to be this
-  // file's.
-  const bool had_file = recorded != nullptr
-                            ? !recorded->empty()
-                            : configured && acl::CameFromFile(metadata, acl::kDefaultUser) &&
-                                  metadata.Find(acl::kFileRecordItem) == nullptr;
+  const bool had_file = recorded != nullptr && !recorded->empty();
   const bool outlives_file = had_file && !configured;
   // Removing the default user from the files must not open the server.
   const bool removed = !configured && acl::CameFromFile(metadata, acl::kDefaultUser);
-  if (removed || (had_file && !hash.empty() && !present.nopass))
+  // Only a change of the password file replaces the passwords, in the second write.
+  const bool keeps_passwords = had_file && !hash.empty() && !present.nopass;
+  if (removed || (keeps_passwords && !configured_users_.lists_default())) {
     wanted[std::string(acl::kDefaultUser)] = present;
+  } else if (keeps_passwords) {
+    wanted[std::string(acl::kDefaultUser)].passwords = present.passwords;
+  }
 
   std::vector<std::vector<std::string>> writes;
   if (!acl::FileUsersInForce(metadata, wanted))
@@ -405,7 +405,8 @@ void ClusterConfig::ProposeFirstUsers() {
 }
 
 acl::AclUserTable ClusterConfig::UsersOfFiles(acl::AclUserTable users) const {
-  if (!configured_users_.password_file_hash().empty()) users.erase(std::string(acl::kDefaultUser));
+  if (!configured_users_.password_file_hash().empty() && !configured_users_.lists_default())
+    users.erase(std::string(acl::kDefaultUser));
   return users;
 }
 
@@ -457,16 +458,28 @@ std::vector<std::string> ClusterConfig::PlanUsers(const SettingsView& view) cons
 }
 
 std::string ClusterConfig::DescribePendingUsers() const {
-  const std::vector<std::string> names = configured_users_.Unapplied();
-  if (names.empty()) return {};
+  std::vector<std::string> unlisted;
+  std::vector<std::string> different;
+  for (std::string& name : configured_users_.Unapplied()) {
+    const bool listed = name == acl::kDefaultUser || configured_users_.table().contains(name);
+    (listed ? different : unlisted).push_back(std::move(name));
+  }
+  std::vector<std::string> clauses;
+  const auto add = [&clauses](std::string_view reason, const std::vector<std::string>& names) {
+    if (names.empty()) return;
+    clauses.push_back(fmt::format("{} the ACL user{} {}", reason, names.size() == 1 ? "" : "s",
+                                  fmt::join(names, ", ")));
+  };
+  add("this node's configuration lacks, but the cluster keeps,", unlisted);
+  add("the passwords or rules in force differ from this node's configuration for", different);
+  if (clauses.empty()) return {};
   MutexLock lock(mu_);
   const std::string& awaited = voters_awaited_by_users_;
-  return fmt::format(
-      "{}the passwords or rules in force differ from this node's configuration for the ACL user{} "
-      "{}",
-      awaited.empty() ? ""
-                      : "a change waits for a restart of " + awaited + " with the same files; ",
-      names.size() == 1 ? "" : "s", fmt::join(names, ", "));
+  if (!awaited.empty()) {
+    clauses.insert(clauses.begin(),
+                   "a change waits for a restart of " + awaited + " with the same files");
+  }
+  return fmt::to_string(fmt::join(clauses, "; "));
 }
 
 // --- settings ---

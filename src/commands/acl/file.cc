@@ -1,6 +1,7 @@
 #include "commands/acl/file.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -95,21 +96,77 @@ AclUserRules DefaultUserOf(const UserOptions& options) {
   return user;
 }
 
-// Gives requirepass to a default user that is defined without a password. Redis ignores the option
-// in that case, which leaves the server open to everybody.
-void CloseOpenDefault(const UserOptions& options, AclUserTable* users) {
+// Makes requirepass the only password of the default user. Redis prefers the user's line, so a line
+// that it once saved keeps the server open, or keeps a replaced password valid.
+void ApplyRequirepass(const UserOptions& options, AclUserTable* users) {
   const auto user = users->find(kDefaultUser);
-  if (options.password.empty() || user == users->end() || !user->second.nopass) return;
+  if (options.password.empty() || user == users->end()) return;
   user->second.nopass = false;
   user->second.passwords = {HashPassword(options.password)};
 }
 
-std::string PasswordFileHash(const config::Config& config, const AclUserTable& users) {
-  const UserOptions options = config.Read(UserRows);
+constexpr std::string_view kOverruled =
+    "requirepass replaces the passwords in the definition of the user default";
+
+// Returns true if ApplyRequirepass would take a password from the default user.
+bool OverrulesPassword(const UserOptions& options, const AclUserTable& users) {
   const auto user = users.find(kDefaultUser);
-  const bool used = !config.GetText("network.requirepass-file").empty() && user != users.end() &&
-                    user->second == DefaultUserOf(options);
-  return used ? HashPassword(options.password) : std::string();
+  if (options.password.empty() || user == users.end()) return false;
+  const std::string hash = HashPassword(options.password);
+  return std::ranges::any_of(user->second.passwords,
+                             [&hash](const std::string& other) { return other != hash; });
+}
+
+std::string PasswordFileHash(const config::Config& config) {
+  const std::string password = config.Read(UserRows).password;
+  const bool used = !config.GetText("network.requirepass-file").empty() && !password.empty();
+  return used ? HashPassword(password) : std::string();
+}
+
+// Returns true for another name that a person reads as "default".
+bool LooksLikeDefault(std::string_view name) {
+  constexpr std::string_view kSpaces =
+      "\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u2028\u2029"
+      "\u202f\u205f\u3000";
+  constexpr std::string_view kQuotesAndInvisibles =
+      "\"'`\u2018\u2019\u201c\u201d\u201e\u00ad\u200b\u200c\u200d\u200e\u200f\u2060\ufeff";
+  const auto continues = [](char c) { return (static_cast<uint8_t>(c) & 0xc0) == 0x80; };
+  std::string word;
+  for (std::string_view rest = name; !rest.empty();) {
+    const std::string_view letter(rest.begin(),
+                                  std::find_if_not(rest.begin() + 1, rest.end(), continues));
+    rest.remove_prefix(letter.size());
+    if (kSpaces.find(letter) != std::string_view::npos) {
+      if (!word.empty()) break;
+    } else if (kQuotesAndInvisibles.find(letter) == std::string_view::npos) {
+      word += letter;
+    }
+  }
+  return word == kDefaultUser && name != kDefaultUser;
+}
+
+constexpr std::string_view kNotDefault =
+    "the name is not that of the user default, because it has quotes, an invisible character or a "
+    "special space; retype it without them";
+
+// Every definition that ACL SAVE or CONFIG REWRITE writes has this rule or its opposite.
+bool WasSaved(std::string_view definition) {
+  return definition.find("sanitize-payload") != std::string_view::npos;
+}
+
+// Replaces the file with one that only its owner can read, if every user can read it so far.
+Status ReplaceSecretFile(const std::string& path, std::string_view text) {
+  struct stat old{};
+  if (stat(path.c_str(), &old) != 0 || (old.st_mode & S_IROTH) == 0)
+    return storage::ReplaceFile(path, text);
+  storage::NewFile file(path, storage::NewFile::IfExists::kReplace);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  const bool keeps_owner = lchown(file.partial_path().c_str(), old.st_uid, old.st_gid) == 0;
+  KIWI_RETURN_IF_ERROR(file.Append(text));
+  KIWI_RETURN_IF_ERROR(file.Commit());
+  KIWI_LOG(kInfo, "only {} can read the ACL file now, because it holds password hashes file=\"{}\"",
+           keeps_owner ? "its owner" : "the server's user", path);
+  return {};
 }
 
 // Reads and parses the aclfile. On failure, returns kInvalidArgument with Redis's message.
@@ -132,6 +189,7 @@ Result<AclUserTable> ReadAclFile(const UserOptions& options) {
 std::string ParseAclFile(std::string_view text, const std::string& path,
                          const AclRuleContext& context, AclUserTable* users) {
   std::string errors;
+  std::string unless_default;  // Errors only without a default user, which ACL SAVE always writes.
   for (int number = 1; !text.empty(); ++number) {
     const std::string_view line = TrimSpaces(TakeLine(&text));
     if (line.empty()) continue;
@@ -146,6 +204,8 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
       errors += fmt::format("'{}: username '{}' contains invalid characters. ", where, name);
       continue;
     }
+    if (LooksLikeDefault(name))
+      (WasSaved(line) ? unless_default : errors) += fmt::format("{}: {}. ", where, kNotDefault);
     const auto [user, added] = users->try_emplace(name, NewUser(context));
     if (!added) {
       errors += fmt::format("WARNING: Duplicate user '{}' found on line {}. ", name, number);
@@ -154,6 +214,7 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
     words.erase(words.begin(), words.begin() + 2);
     errors += ApplyLine(words, where, context, &user->second);
   }
+  if (!users->contains(kDefaultUser)) errors += unless_default;
   if (errors.empty()) return {};
   return errors +
          "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
@@ -177,6 +238,8 @@ Status AddConfiguredUser(std::string_view definition, const AclRuleContext& cont
   if (words.empty() || HasBlanks(words[0])) {
     return {StatusCode::kInvalidArgument, "a user's name may not be empty or contain blanks"};
   }
+  if (LooksLikeDefault(words[0]) && !WasSaved(definition))
+    return {StatusCode::kInvalidArgument, std::string(kNotDefault)};
   AclUserRules user = NewUser(context);
   std::vector<std::string> rules;
   if (JoinSelectors({words.begin() + 1, words.end()}, &rules) != nullptr) {
@@ -260,7 +323,7 @@ Result<AclUserTable> ReadListedUsers(const config::Config& config, const UserOpt
 Result<AclUserTable> ReadUsersOf(const config::Config& config, const UserOptions& options) {
   KIWI_ASSIGN_OR_RETURN(AclUserTable users, ReadListedUsers(config, options));
   if (!options.password.empty()) users.try_emplace(std::string(kDefaultUser), OpenUser());
-  CloseOpenDefault(options, &users);
+  ApplyRequirepass(options, &users);
   return users;
 }
 
@@ -275,6 +338,7 @@ std::vector<std::string> DescribeConfiguredUsers(const config::Config& config) {
   const Result<AclUserTable> users = ReadListedUsers(config, options);
   std::vector<std::string> lines;
   if (!users.ok()) return lines;
+  if (OverrulesPassword(options, *users)) lines.emplace_back(kOverruled);
   for (const auto& [name, rules] : *users) {
     if (name == kDefaultUser && rules.nopass && !options.password.empty())
       lines.emplace_back("the user default needs the password of requirepass, despite its nopass");
@@ -292,8 +356,13 @@ ConfiguredUsers::ConfiguredUsers(AclUsers* users, const config::Config* config, 
     : users_(*users),
       config_(*config),
       table_(std::move(table)),
-      password_file_hash_(PasswordFileHash(*config, table_)),
-      password_(config->Read(UserRows).password) {}
+      password_file_hash_(PasswordFileHash(*config)),
+      password_(config->Read(UserRows).password) {
+  const UserOptions options = config->Read(UserRows);
+  const Result<AclUserTable> listed = ReadListedUsers(*config, options);
+  lists_default_ = listed.ok() && listed->contains(kDefaultUser);
+  if (lists_default_ && OverrulesPassword(options, *listed)) KIWI_LOG(kWarn, "{}", kOverruled);
+}
 
 void ConfiguredUsers::SetOptions(const UserOptions& options) {
   users_.SetAllChannels(options.context.all_channels);
@@ -372,7 +441,14 @@ Result<AclUserTable> ConfiguredUsers::ReadFile() const {
   const UserOptions options = config_.Read(UserRows);
   if (options.file.empty()) return Status(StatusCode::kNotFound, std::string(kNoAclFile));
   KIWI_ASSIGN_OR_RETURN(AclUserTable users, ReadAclFile(options));
-  CloseOpenDefault(options, &users);
+  if (!OverrulesPassword(options, users)) {
+    ApplyRequirepass(options, &users);
+  } else if (users.find(kDefaultUser)->second.passwords != users_.Default()->rules.passwords) {
+    return Status(StatusCode::kInvalidArgument,
+                  options.file +
+                      " gives the user default other passwords than requirepass, which decides "
+                      "them. Remove them from the file, or remove requirepass");
+  }
   return users;
 }
 
@@ -445,8 +521,10 @@ std::vector<std::string> ConfiguredUsers::MakeKnownFileCommand() const {
 
 std::vector<std::string> ConfiguredUsers::MakeEditedUsersCommand() const {
   const std::vector<std::string> known = MakeKnownFileCommand();
-  const Result<AclUserTable> users = ReadFile();
+  const UserOptions options = config_.Read(UserRows);
+  Result<AclUserTable> users = ReadAclFile(options);
   if (known.empty() || !users.ok()) return {};
+  ApplyRequirepass(options, &*users);
   std::vector<std::string> write = MakeUsersCommand(kEditedUsersCommand, *users);
   write.insert(write.begin() + 1, known.back());
   return write;
@@ -455,11 +533,15 @@ std::vector<std::string> ConfiguredUsers::MakeEditedUsersCommand() const {
 Status ConfiguredUsers::SaveFile(LogWrite log_write) {
   const std::string path = config_.Read(UserRows).file;
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  const std::string text = FormatAclFile(users_.All());
+  const std::vector<AclUserRef> users = users_.All();
+  const std::string text = FormatAclFile(users);
   if (!IsUtf8Text(text))
     return {StatusCode::kInvalidArgument, "an ACL file cannot hold a user whose name is not UTF-8"};
   if (is_cache()) KIWI_RETURN_IF_ERROR(log_write(KnownFileCommandOf(text)));
-  if (const Status written = storage::ReplaceFile(path, text); !written.ok()) {
+  const bool secret = std::ranges::any_of(
+      users, [](const AclUserRef& user) { return !user->rules.passwords.empty(); });
+  const Status written = secret ? ReplaceSecretFile(path, text) : storage::ReplaceFile(path, text);
+  if (!written.ok()) {
     KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
     return {StatusCode::kIo,
             "There was an error trying to save the ACLs. Please check the server logs for more "

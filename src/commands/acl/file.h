@@ -71,8 +71,10 @@ class ConfiguredUsers {
   // Returns the users that the configuration defined at startup.
   const AclUserTable& table() const { return table_; }
   // Returns the hash of the password that requirepass-file held at startup. It is empty without
-  // that file, and if the aclfile or a `user` line defines another default user.
+  // that file.
   const std::string& password_file_hash() const { return password_file_hash_; }
+  // Returns true if the aclfile or a `user` line defined the default user at startup.
+  bool lists_default() const { return lists_default_; }
   void SetOptions(const UserOptions& options);
   // Notes that table() no longer describes the files. Call it before ACL LOAD, ACL SAVE or CONFIG
   // REWRITE records their users.
@@ -138,6 +140,7 @@ class ConfiguredUsers {
   const config::Config& config_;
   const AclUserTable table_;
   const std::string password_file_hash_;
+  bool lists_default_ = false;
   std::atomic<bool> holds_{false};  // Set by DetectLocalPassword, cleared by ReleaseIfReplicated.
   std::atomic<uint64_t> table_outdated_{0};
   Mutex mu_;

@@ -385,10 +385,11 @@ def test_a_restart_reports_a_changed_acl_file_until_it_is_loaded(tmp_path):
         restarted, other = cluster.followers()
         restarted.stop()
         restarted.start()
-        wait_until("the node reports three users", lambda: unapplied_users(restarted) == "added, changed, removed")
+        wait_until("the node reports three users", lambda: unapplied_users(restarted) == "added, changed" and
+                   "keeps, the ACL user removed;" in restarted.conditions()["users-not-in-force"])
         assert "user=removed" in restarted.log_tail(100)
         wait_until("status names them",
-                   lambda: "ACL users added, changed, removed" in ctl("status", node=other).stdout)
+                   lambda: re.search("ACL user removed; .*ACL users added, changed", ctl("status", node=other).stdout))
 
         succeeded(ctl("load-users", "--yes", node=other))
         wait_until("the report ends", lambda: not unapplied_users(restarted))
@@ -420,7 +421,7 @@ def test_a_single_node_reports_a_user_that_its_file_lacks(tmp_path):
         assert server.command("ACL", "SETUSER", "later", "on") == "OK" and not unapplied_users(server)
         server.stop()
         server.start()
-        assert unapplied_users(server) == "later"
+        assert server.conditions()["users-not-in-force"].endswith("lacks, but the cluster keeps, the ACL user later")
         assert server.command("ACL", "SAVE") == "OK" and not unapplied_users(server)
 
 
@@ -452,7 +453,7 @@ def test_loading_an_acl_file_keeps_the_password_that_another_node_has_set(tmp_pa
     assert servers[1].command("AUTH", PASSWORD) == "OK"
 
 
-def test_a_single_node_follows_its_acl_file_after_a_load_and_reports_an_idle_requirepass():
+def test_a_single_node_follows_its_acl_file_after_a_load_but_takes_the_password_of_requirepass():
     server = Server()
     file = server.args["aclfile"] = server.folder / "users.acl"
     file.write_text("")
@@ -463,9 +464,10 @@ def test_a_single_node_follows_its_acl_file_after_a_load_and_reports_an_idle_req
     file.write_text("user default on >old ~* +@all\n")
     server.args["requirepass"] = PASSWORD
     server.start(wait=False)
-    wait_until("the node reports it", lambda: "requirepass is not its password" in server.log_tail(100))
-    wait_until("the node serves", lambda: server.ask("AUTH", "old") == "OK")
-    with login(server, "default", "old") as admin:
+    wait_until("the node reports it", lambda: "requirepass replaces the passwords" in server.log_tail(100))
+    wait_until("the node serves", lambda: server.ask("AUTH", PASSWORD) == "OK")
+    assert server.command("AUTH", "old").startswith("WRONGPASS")
+    with login(server, "default", PASSWORD) as admin:
         wait_until("the loaded user is gone", lambda: admin.command("ACL", "USERS") == [b"default"])
 
 

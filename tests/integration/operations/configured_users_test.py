@@ -247,6 +247,63 @@ def test_requirepass_closes_a_default_user_that_was_saved_without_a_password(sta
 
 
 @pytest.fixture
+def secret(tmp_path):
+    (tmp_path / "password").write_text("old\n")
+    return tmp_path / "password"
+
+
+@pytest.mark.parametrize("size, rule", [(1, "-flushall"), (3, "-flushall"), (3, ">new")])
+def test_a_rewritten_default_user_follows_the_password_file(size, rule, secret):
+    text = f"requirepass-file {secret}\n{ADMIN}"
+    nodes = [ConfiguredServer(text, node.args) for node in Cluster(STEADY, size=size).servers]
+    for node in nodes:
+        node.start(wait=False)
+    await_logins(nodes, ["old"])
+    ok(admin(nodes[0], "ACL", "SETUSER", "default", rule))
+    await_logins(nodes, ["old"])
+    for node in nodes:
+        ok(admin(node, "CONFIG", "REWRITE"))
+    secret.write_text("new\n")
+    restart(nodes)
+    await_logins(nodes, ["new"], ["old"])
+    assert run(nodes[0], "new", "FLUSHALL").startswith("NOPERM") == (rule == "-flushall")
+
+
+def test_a_listed_default_user_gets_its_rights_and_keeps_a_password_from_a_command(file, secret):
+    file.write_text(ADMIN + "user default on ~* &* +@all -keys\n")
+    node = Server({"aclfile": file, "requirepass-file": secret}).start(wait=False)
+    await_logins([node], ["old"])
+    ok(admin(node, "CONFIG", "SET", "requirepass", "manual"))
+    file.write_text(ADMIN + "user default on ~* &* +@all\n")
+    restart([node])
+    await_logins([node], ["manual"], ["old"])
+    assert run(node, "manual", "KEYS", "*") == []
+
+
+def test_requirepass_replaces_a_password_that_acl_save_has_written(start_node, file):
+    node = start_node({"aclfile": file})
+    ok(admin(node, "CONFIG", "SET", "requirepass", "weak"))
+    ok(admin(node, "ACL", "SAVE"))
+    restart([node], {"requirepass": "new"})
+    await_logins([node], ["new"], ["weak"])
+    assert "requirepass replaces the passwords" in node.log.read_text()
+    assert "other passwords than requirepass" in error_of(admin(node, "ACL", "LOAD"))
+    ok(admin(node, "ACL", "SETUSER", "default", ">second"))
+    ok(admin(node, "ACL", "SAVE"))
+    ok(admin(node, "ACL", "LOAD"))
+    await_logins([node], ["new", "second"], ["weak"])
+
+
+def test_a_rewrite_drops_a_requirepass_that_a_command_has_revoked():
+    node = ConfiguredServer(f"requirepass old\n{ADMIN}").start(wait=False)
+    await_logins([node], ["old"])
+    ok(admin(node, "ACL", "SETUSER", "default", "resetpass", ">new"))
+    ok(admin(node, "CONFIG", "REWRITE"))
+    restart([node])
+    await_logins([node], ["new"], ["old"])
+
+
+@pytest.fixture
 def source(file):
     node = Server({"aclfile": file, "requirepass": "old"}).start(wait=False)
     await_logins([node], ["old"])

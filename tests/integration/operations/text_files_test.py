@@ -65,3 +65,23 @@ def test_a_saved_acl_file_is_text(start_node, tmp_path):
     assert node.command("ACL", "LIST") == before
     ok(node.command("ACL", "SETUSER", b"\xff"))
     assert "not UTF-8" in error_of(node.command("ACL", "SAVE"))
+
+
+@pytest.mark.parametrize("name", ["default\u00a0", "default\u00a0on", "default\u200b", '"default"'], ids=ascii)
+def test_a_name_that_only_looks_like_default_is_refused_unless_it_was_saved(tmp_path, name):
+    file = saved(tmp_path / "users", f"user defaults on\nuser {name} on >hush ~* +@all\n")
+    node = Server({"aclfile": file})
+    assert f"{file}:2: the name is not that of the user default" in node.refused_start()
+    saved(file, "")
+    ok(node.start().command("ACL", "SETUSER", name))
+    ok(node.command("ACL", "SAVE"))
+    ok(node.command("ACL", "LOAD"))
+    assert name.encode() in node.command("ACL", "USERS")
+
+
+@pytest.mark.parametrize("before, after", [(0o644, 0o600), (0o640, 0o640)])
+def test_acl_save_hides_password_hashes_from_other_users(start_node, tmp_path, before, after):
+    file = saved(tmp_path / "users", "user anna on >hush\n")
+    file.chmod(before)
+    ok(start_node({"aclfile": file}).command("ACL", "SAVE"))
+    assert file.stat().st_mode & 0o777 == after

@@ -79,6 +79,22 @@ def test_random_writes_survive_a_kill_and_an_upgrade(version, backend, start_nod
         assert observe(node) == expected
 
 
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_password_file_that_changes_with_the_upgrade_is_in_force(version, tmp_path):
+    file = tmp_path / "password"
+    file.write_text("old\n")
+    node = Server({"requirepass-file": file})
+    build, node.binary = node.binary, released(version)
+    with node.open_for("default", "old") as client:
+        ok(client.command("SET", "k", "v"))
+    node.stop()
+    file.write_text("new\n")
+    node.binary = build
+    with node.open_for("default", "new") as client:
+        assert client.command("GET", "k") == b"v"
+        assert client.command("AUTH", "old").startswith("WRONGPASS")
+
+
 @pytest.mark.parametrize("version, level", [("0.10", 1), ("0.12", 2), ("0.13", 3)])
 def test_a_release_that_was_held_at_the_level_before_it_upgrades(version, level, start_node, seed):
     node = start_node({HOLD: level}, binary=released(version))
