@@ -53,6 +53,14 @@ std::string Unquoted(std::string_view rule) {
   return quoted ? words.front() : std::string(rule);
 }
 
+// Returns true for a name that an ACL file cannot hold as it is, and for the quoted form of one.
+// The quotes around any other name are part of that name, as in Redis.
+bool NameNeedsQuotes(std::string_view name) {
+  if (name.empty() || !IsUtf8Text(name)) return true;
+  const std::string inner = Unquoted(name);
+  return inner != name && NameNeedsQuotes(inner);
+}
+
 // Applies the rules of one aclfile line to `user`, and returns the errors. Every unknown command or
 // category is reported. Of all other errors only the first is reported, and its message omits the
 // rule, which may contain a password.
@@ -199,7 +207,7 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
       errors += where + " should start with user keyword followed by the username. ";
       continue;
     }
-    const std::string name(words[1]);
+    const std::string name = NameNeedsQuotes(words[1]) ? Unquoted(words[1]) : std::string(words[1]);
     if (HasBlanks(name)) {
       errors += fmt::format("'{}: username '{}' contains invalid characters. ", where, name);
       continue;
@@ -223,8 +231,8 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
 std::string FormatAclFile(const std::vector<AclUserRef>& users) {
   std::string text;
   for (const AclUserRef& user : users) {
-    text +=
-        "user " + user->name + " " + WithBinaryRulesEscaped(user->Describe(AclForm::kSaved)) + "\n";
+    const std::string name = NameNeedsQuotes(user->name) ? QuoteRule(user->name) : user->name;
+    text += "user " + name + " " + WithBinaryRulesEscaped(user->Describe(AclForm::kSaved)) + "\n";
   }
   return text;
 }
@@ -259,9 +267,11 @@ Status AddConfiguredUser(std::string_view definition, const AclRuleContext& cont
 }
 
 std::string FormatConfiguredUser(const AclUser& user) {
-  const std::string plain = user.name + " " + user.Describe(AclForm::kSaved);
+  const std::string rules = user.Describe(AclForm::kSaved);
+  std::vector<std::string_view> plain = SplitAtBlanks(rules);
+  plain.insert(plain.begin(), user.name);
   std::vector<std::string> words;
-  for (const std::string_view word : SplitAtBlanks(plain)) {
+  for (const std::string_view word : plain) {
     const bool begins_comment = word.starts_with(';') || word == "#";
     const bool misread = NeedsQuotes(word) || begins_comment || !IsUtf8Text(word);
     words.push_back(misread ? QuoteRule(word) : std::string(word));
@@ -535,8 +545,6 @@ Status ConfiguredUsers::SaveFile(LogWrite log_write) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   const std::vector<AclUserRef> users = users_.All();
   const std::string text = FormatAclFile(users);
-  if (!IsUtf8Text(text))
-    return {StatusCode::kInvalidArgument, "an ACL file cannot hold a user whose name is not UTF-8"};
   if (is_cache()) KIWI_RETURN_IF_ERROR(log_write(KnownFileCommandOf(text)));
   const bool secret = std::ranges::any_of(
       users, [](const AclUserRef& user) { return !user->rules.passwords.empty(); });
