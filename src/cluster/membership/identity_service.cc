@@ -297,8 +297,8 @@ void IdentityService::UpdateGate(const NodeView& self) {
   if (now.advice == identity::Advice::kCreate) {
     KIWI_LOG(
         kInfo,
-        "if these nodes are new or a clone, create their cluster, and give kiwi-ctl their raft "
-        "secret and TLS certificate if they have them command=\"{}\"",
+        "if these nodes are new or a clone, create their cluster, and add their raft secret and "
+        "TLS certificate to the command if they have them command=\"{}\"",
         CreateCommand(self));
   }
 }

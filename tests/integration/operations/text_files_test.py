@@ -59,12 +59,13 @@ def test_kiwi_ctl_refuses_utf16(tmp_path):
 def test_a_saved_acl_file_is_text(start_node, tmp_path):
     node = start_node({"aclfile": saved(tmp_path / "users", "")})
     ok(node.command("ACL", "SETUSER", "anna", b"~\xff*", b"(~\xfe* &\xfd +get)"))
+    for name in (b"\xff", "", '""', r'"\xff"', '"quoted"'):
+        ok(node.command("ACL", "SETUSER", name))
     before = node.command("ACL", "LIST")
     ok(node.command("ACL", "SAVE"))
+    assert 'user "quoted" off' in (tmp_path / "users").read_text(encoding="utf-8")
     ok(node.command("ACL", "LOAD"))
     assert node.command("ACL", "LIST") == before
-    ok(node.command("ACL", "SETUSER", b"\xff"))
-    assert "not UTF-8" in error_of(node.command("ACL", "SAVE"))
 
 
 @pytest.mark.parametrize("name", ["default\u00a0", "default\u00a0on", "default\u200b", '"default"'], ids=ascii)
