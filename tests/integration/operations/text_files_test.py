@@ -8,7 +8,7 @@ import pytest
 
 from testing import certificates
 from testing.ctl import ctl, refusal, succeeded
-from testing.resp import error_of, ok
+from testing.resp import ok
 from testing.server import ConfiguredServer, Server
 
 KEY = "ab" * 32
