@@ -16,6 +16,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/runaways.h"
+#include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/core/subscriber_table.h"
