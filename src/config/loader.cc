@@ -348,7 +348,7 @@ std::vector<std::string> Loader::Warnings() const {
     const OptionSpec& row = Options()[i];
     if (row.Has(kNoEffect) && !places_[i].empty()) ignored.push_back(row.name);
   }
-  if (!ignored.empty() && values_[IndexOf("storage.backend")].text == "memory") {
+  if (!ignored.empty() && Values()[IndexOf("storage.backend")].text == "memory") {
     warnings.push_back(
         fmt::format("these options have no effect in Kiwi, and this node writes no log to its disk "
                     "storage.backend=memory options=\"{}\"",
