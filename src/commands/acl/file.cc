@@ -38,10 +38,16 @@ std::vector<std::string_view> SplitAtBlanks(std::string_view line) {
 // Quotes and escapes the rules whose patterns are binary, because files must be UTF-8 text.
 std::string WithBinaryRulesEscaped(std::string_view rules) {
   std::vector<std::string> words;
+  bool in_selector = false;
   for (const std::string_view word : SplitAtBlanks(rules)) {
-    const size_t begin = word.starts_with('(') ? 1 : 0;
-    words.push_back(IsUtf8Text(word) ? std::string(word)
-                                     : std::string(begin, '(') + QuoteRule(word.substr(begin)));
+    // The parentheses of a selector stay outside the quotes.
+    const size_t opens = !in_selector && word.starts_with('(') ? 1 : 0;
+    const size_t closes = (in_selector || opens != 0) && word.ends_with(')') ? 1 : 0;
+    in_selector = (in_selector || opens != 0) && closes == 0;
+    const std::string_view rule = word.substr(opens, word.size() - opens - closes);
+    words.push_back(IsUtf8Text(word)
+                        ? std::string(word)
+                        : std::string(opens, '(') + QuoteRule(rule) + std::string(closes, ')'));
   }
   return fmt::to_string(fmt::join(words, " "));
 }

@@ -58,7 +58,7 @@ def test_kiwi_ctl_refuses_utf16(tmp_path):
 
 def test_a_saved_acl_file_is_text(start_node, tmp_path):
     node = start_node({"aclfile": saved(tmp_path / "users", "")})
-    ok(node.command("ACL", "SETUSER", "anna", b"~\xff*", b"(~\xfe* &\xfd +get)"))
+    ok(node.command("ACL", "SETUSER", "anna", b"~\xff*", b"(~\xfe* &\xfd +get)", b"~\xff)", b"(+select|\xff)"))
     for name in (b"\xff", "", '""', r'"\xff"', '"quoted"'):
         ok(node.command("ACL", "SETUSER", name))
     before = node.command("ACL", "LIST")

@@ -9,7 +9,7 @@ from testing.resp import ok
 from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
 
-pytestmark = [pytest.mark.suite("durability"), pytest.mark.needs("root", "fuse")]
+pytestmark = [pytest.mark.suite("durability"), pytest.mark.heavy, pytest.mark.needs("root", "fuse")]
 
 
 @pytest.fixture

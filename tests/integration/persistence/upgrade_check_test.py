@@ -113,6 +113,7 @@ def test_an_rdb_file_that_an_old_release_has_saved_is_the_nodes_own(version, sta
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_a_script_of_0_10_that_published_to_another_node_replays(start_cluster):
     """Only such a script has a barrier in its record."""
     cluster = start_cluster(binary=released("0.10"))
