@@ -86,6 +86,7 @@ def test_an_upgrade_on_a_full_disk_changes_nothing(folder):
 
 
 @pytest.mark.suite("durability")
+@pytest.mark.heavy
 def test_a_rolling_upgrade_from_0_11_is_refused_and_can_be_completed(start_cluster):
     cluster = start_cluster(binary=released("0.11"))
     leader = cluster.leader()
@@ -102,6 +103,7 @@ def test_a_rolling_upgrade_from_0_11_is_refused_and_can_be_completed(start_clust
 
 @pytest.mark.suite("durability")
 @pytest.mark.parametrize("version", ["0.10", "0.11"])
+@pytest.mark.heavy
 def test_an_rdb_file_that_an_old_release_has_saved_is_the_nodes_own(version, start_node):
     node = start_node(binary=released(version))
     ok(node.command("SET", "key", 1))
