@@ -1,16 +1,24 @@
 #!/usr/bin/env python3
 """Checks every #include "folder/..." under src/ against utils/layers.txt, that the table has no cycle between the
-top-level folders, and that the modules of some folders do not include each other in a cycle.
+top-level folders, that no folders include each other in a cycle, and that the modules of some folders do not either.
 
 Prints one line for each include that the table does not allow, and for each cycle; exits 1 if there is any.
 """
 import pathlib
+import posixpath
 import re
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 INCLUDE = re.compile(r'^\s*#\s*include\s+"([^"]+)"')
-WITHOUT_CYCLES = ["request"]
+WITHOUT_CYCLES = ["engine", "request", "upkeep"]
+# Groups of folders that include each other. Remove a folder once it has left its cycle, and never add one.
+KNOWN_CYCLES = [
+    {"cluster/divergence", "cluster/health", "cluster/membership"},
+    {"ctl", "ctl/import", "ctl/offline", "ctl/recovery", "ctl/shards"},
+    {"keyspace", "keyspace/tier", "keyspace/types"},
+    {"monitoring", "monitoring/top"},
+]
 
 
 def read_layers(path):
@@ -66,6 +74,27 @@ def find_cycle(modules):
     return next(filter(None, (visit(name, []) for name in modules)), [])
 
 
+def folder_cycles(includes: dict[str, set[str]]) -> list[set[str]]:
+    """Returns the groups of folders in which each folder includes all others, directly or through them."""
+    reach = {folder: set(included) for folder, included in includes.items()}
+    for via in reach:
+        for reached in reach.values():
+            if via in reached:
+                reached |= reach[via]
+    groups = {frozenset(other for other in reached if folder in reach.get(other, ()))
+              for folder, reached in reach.items()}
+    return sorted((set(group) for group in groups if len(group) > 1), key=sorted)
+
+
+def cycle_problems(includes: dict[str, set[str]], known: list[set[str]]) -> list[str]:
+    found = folder_cycles(includes)
+    new = [f"src: folders include each other in a cycle: {' '.join(sorted(group))}"
+           for group in found if not any(group <= allowed for allowed in known)]
+    gone = [f"utils/check_layers.py: KNOWN_CYCLES must shrink, because this is no longer one: {' '.join(sorted(group))}"
+            for group in known if group <= includes.keys() and not any(group <= cycle for cycle in found)]
+    return new + gone
+
+
 def top_folders(layers):
     return [folder for folder in layers if "/" not in folder]
 
@@ -83,6 +112,7 @@ def check(root=ROOT):
     layers = read_layers(root / "utils" / "layers.txt")
     problems = list(upward_rules(layers))
     src = root / "src"
+    includes = {}
     for path in sorted(src.rglob("*")):
         if path.suffix not in (".cc", ".h"):
             continue
@@ -96,6 +126,7 @@ def check(root=ROOT):
             if not match:
                 continue
             where = f"src/{name}:{number}"
+            includes.setdefault(posixpath.dirname(name), set()).add(posixpath.dirname(match[1]))
             if layer_of(match[1], layers) is None:
                 problems.append(f'{where}: "{match[1]}" names no folder of utils/layers.txt')
             elif not (src / match[1]).exists():
@@ -106,7 +137,7 @@ def check(root=ROOT):
         if cycle := find_cycle(read_modules(src / folder)):
             chain = " -> ".join(cycle + cycle[:1])
             problems.append(f"src/{folder}: modules include each other in a cycle: {chain}")
-    return problems
+    return problems + cycle_problems(includes, KNOWN_CYCLES)
 
 
 if __name__ == "__main__":

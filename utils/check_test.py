@@ -57,6 +57,22 @@ def test_a_cycle_of_modules_is_named(layer_problems):
     assert "b -> a -> b" in found
 
 
+def test_a_new_cycle_of_folders_is_named(layer_problems):
+    assert not layer_problems("search/node/a.h")
+    assert not layer_problems("search/shards/b.h", "search/node/a.h")
+    [found] = layer_problems("search/node/c.cc", "search/shards/b.h")
+    assert found.endswith("in a cycle: search/node search/shards")
+
+
+def test_a_known_cycle_of_folders_may_only_shrink():
+    known = [{"a", "b"}]
+    assert not check_layers.cycle_problems({"a": {"b"}, "b": {"a"}, "c": {"a"}}, known)
+    [grown] = check_layers.cycle_problems({"a": {"b"}, "b": {"c"}, "c": {"a"}}, known)
+    assert grown.endswith("in a cycle: a b c")
+    [gone] = check_layers.cycle_problems({"a": {"b"}, "b": set()}, known)
+    assert "must shrink" in gone
+
+
 def test_a_rule_that_points_upward_is_named():
     assert not list(check_layers.upward_rules({"net": [], "request": ["net/resp"]}))
     [found] = check_layers.upward_rules({"net": [], "request": [], "net/resp": ["request"]})

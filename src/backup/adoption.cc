@@ -15,12 +15,12 @@
 #include "commands/shared_state.h"
 #include "datadir/data_dir.h"
 #include "datadir/identity.h"
+#include "engine/engine.h"
 #include "keyspace/metadata.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/state_kinds.h"
 #include "keyspace/watch.h"
 #include "raft/node/entry_codec.h"
-#include "request/engine.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {
@@ -66,7 +66,7 @@ bool IsOlderThanVersion12(const raft::Membership& membership) {
 // Returns true for a cluster of one node that began empty, and whose checkpoint and log prove that
 // no client has stored anything. One that began before 0.12 has no such proof. The engine must not
 // have started.
-bool HasNeverHeldData(request::Engine& engine) {
+bool HasNeverHeldData(engine::Engine& engine) {
   datadir::DataDir& disk = engine.disk();
   const datadir::Identity own = disk.identity();
   if (!disk.log_on_disk() || disk.loss_marked() || own.fenced_by != 0 || !own.token ||
@@ -130,7 +130,7 @@ std::optional<SourceFile> Adoption::Choose(const FileLedger& ledger) const {
   return std::nullopt;
 }
 
-Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
+Result<std::unique_ptr<engine::Engine>> Adoption::OpenEngine(
     const datadir::DataDirOptions& options) {
   const bool single = !options.cache_mode() && options.self.raft_port == 0;
   const FileLedger blank(config_, options.dir, /*cluster_id=*/0);
@@ -145,8 +145,8 @@ Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
     if (blank.Sources().empty()) WarnOfOtherNames(options.dir);
   }
 
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<request::Engine> engine,
-                        request::Engine::Open(options, clock_));
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<engine::Engine> engine,
+                        engine::Engine::Open(options, clock_));
   const raft::Membership members = engine->disk().remembered_membership();
   FileLedger ledger(config_, options.dir, members.cluster_id);
   if (engine->disk().log_on_disk() && IsOlderThanVersion12(members))
@@ -165,9 +165,8 @@ Result<std::unique_ptr<request::Engine>> Adoption::OpenEngine(
   return engine;
 }
 
-Result<std::unique_ptr<request::Engine>> Adoption::Adopt(const SourceFile& source,
-                                                         FileOrigin origin,
-                                                         datadir::DataDirOptions options) {
+Result<std::unique_ptr<engine::Engine>> Adoption::Adopt(const SourceFile& source, FileOrigin origin,
+                                                        datadir::DataDirOptions options) {
   if (!options.keys->allows_plain()) {
     return Status(
         StatusCode::kConfig,
@@ -191,8 +190,8 @@ Result<std::unique_ptr<request::Engine>> Adoption::Adopt(const SourceFile& sourc
       KIWI_LOG(kInfo, "the adopted file is loaded, writing the first checkpoint");
     return {};
   };
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<request::Engine> engine,
-                        request::Engine::Open(options, clock_));
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<engine::Engine> engine,
+                        engine::Engine::Open(options, clock_));
 
   FileLedger ledger(config_, options.dir, engine->disk().remembered_membership().cluster_id);
   if (ledger.rdb_is_only_copy()) {

@@ -16,7 +16,7 @@
 namespace kiwi::datadir {
 class DataDir;
 }
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -28,9 +28,9 @@ class Adoption {
   // The pointers must outlive this object.
   Adoption(const config::Config* config, IndexReplay replay_index, Clock* clock);
 
-  // Works like request::Engine::Open, but adopts a file if there is one to adopt. Fails unless all
+  // Works like engine::Engine::Open, but adopts a file if there is one to adopt. Fails unless all
   // its keys can be loaded. Call datadir::DiscardUnconfirmedAdoption first.
-  Result<std::unique_ptr<request::Engine>> OpenEngine(const datadir::DataDirOptions& options);
+  Result<std::unique_ptr<engine::Engine>> OpenEngine(const datadir::DataDirOptions& options);
   // Makes the adoption final, if there was one. Call this just before the first client is served.
   // Fails if the files have changed since OpenEngine began to read them.
   Status Confirm(datadir::DataDir& disk) const;
@@ -38,8 +38,8 @@ class Adoption {
  private:
   // Returns the file that Redis would load, if an unused node adopts it.
   std::optional<SourceFile> Choose(const FileLedger& ledger) const;
-  Result<std::unique_ptr<request::Engine>> Adopt(const SourceFile& source, FileOrigin origin,
-                                                 datadir::DataDirOptions options);
+  Result<std::unique_ptr<engine::Engine>> Adopt(const SourceFile& source, FileOrigin origin,
+                                                datadir::DataDirOptions options);
 
   const config::Config& config_;
   const FileLoadOptions load_options_;

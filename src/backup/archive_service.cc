@@ -10,8 +10,8 @@
 #include "backup/target.h"
 #include "base/build.h"
 #include "base/fields.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
+#include "engine/engine.h"
+#include "engine/internal_write.h"
 
 namespace kiwi::backup {
 namespace {
@@ -53,7 +53,7 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
 
 }  // namespace
 
-ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
+ArchiveService::ArchiveService(engine::Engine* engine, Clock* clock)
     : engine_(*engine), node_(engine->node()), clock_(clock) {
   engine_.keyspace().metadata().AddListener(this);
   if (const Result<raft::InitialState> state = engine_.disk().log().GetInitialState(); state.ok())
@@ -87,7 +87,7 @@ State ArchiveService::state() const {
 }
 
 Status ArchiveService::Change(const StateChange& change) {
-  return request::ExecuteInternalChange(node_, {std::string(kStateCommand), Encode(change)});
+  return engine::ExecuteInternalChange(node_, {std::string(kStateCommand), Encode(change)});
 }
 
 Status ArchiveService::Report(uint64_t generation, ArchiveState archive) {

@@ -17,7 +17,7 @@
 #include "keyspace/metadata.h"
 #include "raft/core/types.h"
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 namespace kiwi::raft {
@@ -42,7 +42,7 @@ class ArchiveService final : private keyspace::MetadataListener {
  public:
   // The arguments must outlive the service. Create the service before the node starts, because a
   // running node may compact entries that the archiver still needs.
-  ArchiveService(request::Engine* engine, Clock* clock);
+  ArchiveService(engine::Engine* engine, Clock* clock);
 
   // Returns the entries after `index`, or kMismatch if the archive was made from a different log
   // history than this node's.
@@ -73,7 +73,7 @@ class ArchiveService final : private keyspace::MetadataListener {
   Result<std::string> MakeFrame(uint64_t generation, raft::LogIndex index,
                                 const std::vector<raft::Entry>& entries);
 
-  request::Engine& engine_;
+  engine::Engine& engine_;
   raft::Node& node_;
   Clock* const clock_;
   // The archive lacks only reports up to this index, as this node has seen in a fetch.

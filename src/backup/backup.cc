@@ -11,7 +11,7 @@
 #include "commands/acl/file_record.h"
 #include "commands/shared_state.h"
 #include "datadir/identity.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::backup {
@@ -164,7 +164,7 @@ void BackupFetches::DropIdle() {
   }
 }
 
-Backups::Backups(request::Engine* open_engine, const config::Config* config, Clock* clock)
+Backups::Backups(engine::Engine* open_engine, const config::Config* config, Clock* clock)
     : engine(*open_engine),
       fetches(&engine, clock),
       archive(&engine, clock),

@@ -22,7 +22,7 @@
 #include "raft/core/types.h"
 #include "raft/node/state_machine.h"
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -49,7 +49,7 @@ class BackupFetches {
   static constexpr int64_t kIdleMs = 60'000;
 
   // The arguments must outlive this object.
-  BackupFetches(request::Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
+  BackupFetches(engine::Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
 
   // Returns the piece at `position` of the client's backup. Position 0 starts a new backup, which
   // contains every write applied before the call. Returns kInvalidArgument if the client has no
@@ -72,7 +72,7 @@ class BackupFetches {
   Status Begin(uint64_t client_id) KIWI_EXCLUDES(mu_);
   Result<std::unique_ptr<raft::SnapshotReader>> Open();
 
-  request::Engine* const engine_;
+  engine::Engine* const engine_;
   Clock* const clock_;
   Mutex mu_;
   std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // By client id.
@@ -83,11 +83,11 @@ class BackupFetches {
 // starts.
 struct Backups {
   // The pointers must outlive the struct.
-  Backups(request::Engine* open_engine, const config::Config* config, Clock* clock);
+  Backups(engine::Engine* open_engine, const config::Config* config, Clock* clock);
 
   void AddStats(metrics::Report& out);
 
-  request::Engine& engine;
+  engine::Engine& engine;
   BackupFetches fetches;
   ArchiveService archive;
   FileLedger files;

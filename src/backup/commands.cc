@@ -18,8 +18,8 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "config/config.h"
-#include "request/engine.h"
-#include "request/thread_state.h"
+#include "engine/engine.h"
+#include "engine/thread_state.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::commands {
@@ -60,7 +60,7 @@ void BgSave(Context& ctx) {
 // Starts a checkpoint. This is Kiwi's equivalent of an AOF rewrite, because it lets the node
 // shorten its log.
 void BgRewriteAof(Context& ctx) {
-  request::Engine& engine = ctx.server->backups->engine;
+  engine::Engine& engine = ctx.server->backups->engine;
   if (!engine.disk().persistent())
     return ctx.reply.Error("ERR storage.backend is memory, so this node stores nothing on disk");
   // A backup script would go on to copy the AOF that Redis has left, and never notice its age.
@@ -73,7 +73,7 @@ void BgRewriteAof(Context& ctx) {
   }
   if (engine.node().GetStatus().checkpoint_running)
     return ctx.reply.Error("ERR Background append only file rewriting already in progress");
-  engine.node().applier().RequestCheckpoint(request::ThreadMayBlock());
+  engine.node().applier().RequestCheckpoint(engine::ThreadMayBlock());
   ctx.reply.Simple("Background append only file rewriting started");
 }
 
@@ -202,7 +202,7 @@ void RotateKey(Context& ctx) {
   ReplyMap(ctx.reply, {{"key", report->key}, {"unneeded", report->unneeded}});
 }
 
-constexpr uint32_t kOperator = kAdmin | kNoScript;
+constexpr Flags kOperator = kAdmin | kNoScript;
 constexpr std::string_view kCheckpointCost =
     "O(N) where N is the number of keys changed since the last one";
 

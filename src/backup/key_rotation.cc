@@ -8,7 +8,7 @@
 
 #include "base/log.h"
 #include "datadir/scrubber.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 
 namespace kiwi::backup {
 namespace {
@@ -16,7 +16,7 @@ namespace {
 // Returns the index up to which a key rotation may drop log entries. Writes are blocked while the
 // rotation copies the remaining entries, so unarchived entries are kept only if they fit in
 // kKeptBytesMax.
-raft::LogIndex LastDroppableIndex(request::Engine& engine) {
+raft::LogIndex LastDroppableIndex(engine::Engine& engine) {
   constexpr uint64_t kKeptBytesMax = 64 << 20;
   const raft::LogIndex hold = engine.node().persister().ArchiverHold();
   const raft::LogIndex last = engine.disk().log().LastIndex();
@@ -99,7 +99,7 @@ constexpr std::chrono::seconds kKeyCommandInterval{10};
 
 }  // namespace
 
-KeyWatch::KeyWatch(request::Engine* engine)
+KeyWatch::KeyWatch(engine::Engine* engine)
     : engine_(*engine),
       thread_("kiwi-keys", &engine->node().runtime(), runtime::Phase::kBeforeDrain) {}
 

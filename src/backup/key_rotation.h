@@ -8,7 +8,7 @@
 #include "base/runtime/service.h"
 #include "base/status.h"
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -29,7 +29,7 @@ struct KeyReport {
 class KeyRotation {
  public:
   // `engine` must outlive every call.
-  explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
+  explicit KeyRotation(engine::Engine* engine) : engine_(*engine) {}
 
   // Reloads the key source. If any data is still encrypted with a key other than the source's
   // first, re-encrypts it, which blocks for as long as a checkpoint takes. If a needed key is no
@@ -42,7 +42,7 @@ class KeyRotation {
   Status SwitchKeys();
   Status RewriteData();
 
-  request::Engine& engine_;
+  engine::Engine& engine_;
   std::atomic<bool> running_{false};
 };
 
@@ -54,7 +54,7 @@ class KeyRotation {
 class KeyWatch {
  public:
   // `engine` must outlive the watch.
-  explicit KeyWatch(request::Engine* engine);
+  explicit KeyWatch(engine::Engine* engine);
 
   // Does nothing on a node without a key source.
   Status Start();
@@ -65,7 +65,7 @@ class KeyWatch {
  private:
   void Check() KIWI_EXCLUDES(mu_);
 
-  request::Engine& engine_;
+  engine::Engine& engine_;
   mutable Mutex mu_;
   std::string fault_ KIWI_GUARDED_BY(mu_);
   // Declared last so that it is destroyed first: the thread uses the other fields.

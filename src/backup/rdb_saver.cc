@@ -15,7 +15,7 @@
 #include "base/numbers.h"
 #include "clients/replicas/data_file.h"
 #include "config/table.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 #include "storage/crypt/cipher.h"
 #include "storage/fs/filesystem.h"
 
@@ -123,7 +123,7 @@ void RdbSaver::ReadSaveTime() {
 std::string RdbSaver::FilePath() const { return engine_.disk().path() + "/" + options_.file_name; }
 
 // A save may wait for a checkpoint, so its thread is joined only once the Raft node is closed.
-RdbSaver::RdbSaver(request::Engine* engine, FileLedger* ledger, Clock* clock)
+RdbSaver::RdbSaver(engine::Engine* engine, FileLedger* ledger, Clock* clock)
     : engine_(*engine),
       ledger_(*ledger),
       clock_(*clock),

@@ -23,7 +23,7 @@
 namespace kiwi::datadir {
 class StateStore;
 }
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -57,7 +57,7 @@ class RdbSaver {
   };
 
   // The arguments must outlive this object.
-  RdbSaver(request::Engine* engine, FileLedger* ledger, Clock* clock);
+  RdbSaver(engine::Engine* engine, FileLedger* ledger, Clock* clock);
 
   // Call this before Start, and after each change. The file name must not change.
   void SetOptions(const SaveOptions& options) KIWI_EXCLUDES(mu_);
@@ -112,7 +112,7 @@ class RdbSaver {
   // file is not older than.
   Result<int64_t> WriteFile(bool redis_dialect, Version* version);
 
-  request::Engine& engine_;
+  engine::Engine& engine_;
   FileLedger& ledger_;
   Clock& clock_;
   // Start sets these three, and they are constant afterwards.

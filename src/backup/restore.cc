@@ -13,6 +13,8 @@
 #include "base/log.h"
 #include "base/process.h"
 #include "commands/keys/dump.h"
+#include "engine/applier.h"
+#include "engine/old_records.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_loader.h"
 #include "keyspace/metadata.h"
@@ -23,8 +25,6 @@
 #include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
 #include "raft/core/storage.h"
-#include "request/applier.h"
-#include "request/old_records.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -153,7 +153,7 @@ class Replayer {
     std::string buffer;
     const uint64_t level = keyspace::LevelOfEntry(keyspace_, commands.envelope.feature_level);
     const uint64_t count =
-        request::CountRecords(request::TranslateRecords(commands.records, level, &buffer));
+        engine::CountRecords(engine::TranslateRecords(commands.records, level, &buffer));
     const raft::RecordPosition position = *target_.position;
     if (position.record >= count) {
       return {StatusCode::kInvalidArgument,
@@ -188,7 +188,7 @@ class Replayer {
   EntryCursor cursor_;
   const std::unique_ptr<storage::Files> unused_files_ = storage::OpenMemoryFiles();
   keyspace::Checkpointer checkpointer_;
-  request::Applier applier_;
+  engine::Applier applier_;
   bool reached_ = false;
 };
 

@@ -33,7 +33,8 @@ enum class LogFormat : uint8_t { kText, kJson };
 // One log module per folder of src/. Lines logged from any other file belong to "other".
 inline constexpr auto kLogModules = std::to_array<std::string_view>(
     {"other", "backup", "base", "clients", "cluster", "commands", "config", "ctl", "datadir",
-     "keyspace", "monitoring", "net", "raft", "request", "search", "server", "storage"});
+     "engine", "keyspace", "monitoring", "net", "raft", "request", "search", "server", "storage",
+     "upkeep"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Returns the index in kLogModules for a source file.

@@ -26,7 +26,7 @@ namespace kiwi::commands {
 // The item does not exist in an unsharded cluster.
 inline constexpr std::string_view kShardItem = "shard:state";
 // The flags of the internal commands that change the shared state or the state of a shard.
-inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
+inline constexpr Flags kShardWriteFlags = kWrite | kInternal | kAllStripes;
 // Replies with OK, with TRYAGAIN for kBusy, or with ERR.
 void ReplyShardStatus(resp::ReplyWriter& reply, const Status& status);
 

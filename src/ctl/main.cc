@@ -51,7 +51,7 @@
 #include "ctl/status.h"
 #include "ctl/top.h"
 #include "ctl/url.h"
-#include "request/memory/tier_control.h"
+#include "engine/tier_settings.h"
 #include "server/tables.h"
 #include "storage/fs/filesystem.h"
 
@@ -566,14 +566,14 @@ class CommandLine {
   }
 
   Result<keyspace::Tier::Handle> OpenTier() const {
-    memory::TierSettings settings{.dir = tier_dir_};
+    engine::TierSettings settings{.dir = tier_dir_};
     if (tier_memory_.empty() && tier_dir_.empty()) return keyspace::Tier::Handle();
     if (tier_dir_.empty() || !ParseMemorySize(tier_memory_, &settings.memory_bytes) ||
         settings.memory_bytes < keyspace::TierOptions::kMemoryBytesMin) {
       return Status(StatusCode::kInvalidArgument,
                     "give both --tier-memory, of at least 16mb, and --tier-dir");
     }
-    return memory::OpenTier(settings, datadir::DataDirOptions());
+    return engine::OpenTier(settings, datadir::DataDirOptions());
   }
 
   // Returns this run's login flags, for use in the kiwi-ctl commands that messages suggest. Omits

@@ -1,5 +1,5 @@
 // The apply mark names the log record that the previous run was applying when it ended
-// (raft/node/poison_tracker.h). This file reads the mark. request::ApplyWatch writes it, possibly
+// (raft/node/poison_tracker.h). This file reads the mark. engine::ApplyWatch writes it, possibly
 // from a signal handler.
 #pragma once
 

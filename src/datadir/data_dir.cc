@@ -32,7 +32,7 @@ namespace kiwi::datadir {
 namespace {
 
 // Also returns true for an entry that does not decode, so that its reader reports the error, and
-// for one that may need a translation (request/old_records.h).
+// for one that may need a translation (engine/old_records.h).
 bool MayChangeUsersOrShard(const raft::Entry& entry) {
   std::string_view in = entry.bytes();
   if (entry.type != raft::EntryType::kNormal || in.empty()) return false;

@@ -1,5 +1,5 @@
 // The rules of durable events (docs/guides/events.md). Each is a metadata item, so all nodes agree
-// on them at each log index. request/event_appender.h carries them out.
+// on them at each log index. engine/event_appender.h carries them out.
 #pragma once
 
 #include <atomic>

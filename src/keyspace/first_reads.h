@@ -1,5 +1,5 @@
 // Collects the names of the keys that clients read for the first time in a period, so that the
-// other nodes can learn which keys are in use (request/memory/access_reporter.h). Thread-safe.
+// other nodes can learn which keys are in use (upkeep/access_reporter.h). Thread-safe.
 #pragma once
 
 #include <algorithm>

@@ -2,7 +2,7 @@
 // so an entry must have the result that it had when it was written, in every later build. Code that
 // has changed such a result asks Follows, and names its row here. Rows are never removed.
 //
-// A change of a record's encoding needs no row: request/old_records.h translates it.
+// A change of a record's encoding needs no row: engine/old_records.h translates it.
 #pragma once
 
 #include <cstdint>

@@ -2,7 +2,7 @@
 // This file only stores their source code; commands/scripting executes it.
 //
 // Each node also keeps an unreplicated cache of scripts that it has run and that have never written
-// anything. Other nodes ask for such a script when they need it (request/peer_requests.h).
+// anything. Other nodes ask for such a script when they need it (request/stages/peer_requests.h).
 #pragma once
 
 #include <array>

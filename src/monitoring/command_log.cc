@@ -177,7 +177,7 @@ void CommandLogReset(Context& ctx) {
   ctx.reply.Ok();
 }
 
-constexpr uint32_t kLogFlags = kAdmin | kLoading | kStale;
+constexpr Flags kLogFlags = kAdmin | kLoading | kStale;
 constexpr std::string_view kPerEntry = "O(N) where N is the number of entries";
 constexpr std::string_view kGetTips = "request_policy:all_nodes nondeterministic_output";
 constexpr std::string_view kLenTips =

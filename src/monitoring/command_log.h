@@ -14,7 +14,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "monitoring/latency.h"
-#include "request/command_recorder.h"
+#include "request/stages/command_recorder.h"
 
 namespace kiwi::monitoring {
 

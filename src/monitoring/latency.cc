@@ -9,7 +9,7 @@
 #include "commands/core/spec.h"
 #include "monitoring/services.h"
 #include "raft/node/node.h"
-#include "request/stats.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::monitoring {
 

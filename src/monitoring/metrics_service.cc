@@ -14,13 +14,13 @@
 
 #include "base/memory_usage.h"
 #include "commands/acl/users.h"
+#include "engine/engine.h"
 #include "monitoring/top/profiler.h"
 #include "net/connection.h"
 #include "net/handshaker.h"
 #include "net/listener.h"
 #include "net/loop.h"
 #include "raft/node/node.h"
-#include "request/engine.h"
 
 namespace kiwi::monitoring {
 

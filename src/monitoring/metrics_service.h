@@ -19,8 +19,8 @@
 #include "commands/acl/users.h"
 #include "monitoring/http_endpoint.h"
 #include "net/tls/store.h"
-#include "request/dispatcher.h"
-#include "request/stats.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::monitoring {
 

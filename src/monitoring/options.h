@@ -4,7 +4,7 @@
 #include "config/config.h"
 #include "monitoring/otlp_exporter.h"
 #include "monitoring/services.h"
-#include "request/stats.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::monitoring {
 

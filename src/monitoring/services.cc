@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "request/engine.h"
+#include "engine/engine.h"
 
 namespace kiwi::monitoring {
 

@@ -7,13 +7,15 @@
 #include "base/clock.h"
 #include "base/thresholds.h"
 #include "base/trace.h"
+#include "clients/connection/push_queue.h"
 #include "commands/core/runaways.h"
+#include "engine/command_kind.h"
+#include "engine/lookahead.h"
+#include "engine/loop_role.h"
+#include "engine/thread_state.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/uploads.h"
 #include "raft/node/replay_cost.h"
-#include "request/command_kind.h"
-#include "request/lookahead.h"
-#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -26,7 +28,7 @@ using resp::ReplyWriter;
 
 bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
   auto& batch = static_cast<Batch&>(proposal);
-  Applier& applier = parts_.applier;
+  engine::Applier& applier = parts_.applier;
   const TraceScope trace(batch.trace_id);
   // A forwarded write has no commit time, so use the current time.
   if (PassTimes& times = batch.outcome.times; times.sampled && times.log.committed == 0)
@@ -37,7 +39,7 @@ bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
   Pass& pass = batch.pass;
   const std::string& user = session.user().name;
   if (!applier.Holds(
-          {.user = user, .digest = GuardDigest(pass.log.user_digest, pass.slots_version)}))
+          {.user = user, .digest = engine::GuardDigest(pass.log.user_digest, pass.slots_version)}))
       [[unlikely]] {
     std::string skipped;
     batch.AppendRecords(&skipped);
@@ -81,7 +83,7 @@ std::optional<size_t> BatchApplier::LookAhead(const Batch& batch, size_t first) 
   const bool is_script = head.state == RequestState::kWrite && head.command->Is(commands::kScript);
   if (batch.pass.next - first == 1 && !is_script && keyspace::Tier::Get() == nullptr)
     return batch.pass.next;
-  Lookahead keys(&parts_.keyspace, parts_.applier.may_block());
+  engine::Lookahead keys(&parts_.keyspace, parts_.applier.may_block());
   size_t i = first;
   for (; i < batch.pass.next && !keys.full(); ++i) {
     const Request& request = batch.requests[i];
@@ -158,16 +160,16 @@ bool BatchApplier::ApplyRead(Batch& batch, const Request& request, ReplyWriter& 
   const Call call = Call::Of(batch, request);
   const keyspace::AccessContext& access = parts_.applier.access();
   const MayBlock may_block = parts_.applier.may_block();
-  const bool fast = IsFast(call.command, call.args);
+  const bool fast = engine::IsFast(call.command, call.args);
   // A net loop must not read a large value, so hand over to a thread that may block.
   if (may_block == MayBlock::kNo && !fast &&
-      !NamesSmallValues(parts_.keyspace, call.command, call.args, call.db, access)) {
+      !engine::NamesSmallValues(parts_.keyspace, call.command, call.args, call.db, access)) {
     return false;
   }
-  const StripeLock lock(parts_.keyspace, StripesOfCall(call.command, call.args, call.key),
+  const StripeLock lock(parts_.keyspace, engine::StripesOfCall(call.command, call.args, call.key),
                         LockMode::kShared, may_block);
   if (!lock.held()) return false;
-  const HoldingStripes holding;
+  const engine::HoldingStripes holding;
   std::optional<raft::ReplayTimer::Exclusion> not_replayed;
   if (!fast) not_replayed.emplace();  // Timing a fast read would cost as much as running it.
   if (call.command.Is(commands::kScript)) {
@@ -184,7 +186,7 @@ bool BatchApplier::ApplyRead(Batch& batch, const Request& request, ReplyWriter& 
 }
 
 bool BatchApplier::ApplyExec(Batch& batch, const Request& request, ReplyWriter& reply) {
-  const Transaction& transaction = *request.transaction;
+  const engine::Transaction& transaction = *request.transaction;
   // The values may have grown since the transaction was proposed.
   if (parts_.applier.may_block() == MayBlock::kNo &&
       !transaction.IsShort(parts_.keyspace, parts_.applier.access()))
@@ -221,6 +223,11 @@ bool BatchApplier::RemoveKeys(Batch& batch) {
     parts_.keyspace.TellRecordApplied();
   }
   return true;
+}
+
+// Wakes the receivers of push messages. A net loop does so at the end of its iteration.
+void BatchApplier::OnApplied() {
+  if (engine::CurrentLoop() == nullptr) connection::PushQueue::Wake();
 }
 
 bool BatchApplier::FansOut(const Command& command, Args args) const {

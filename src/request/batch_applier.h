@@ -11,24 +11,24 @@
 #include <string_view>
 
 #include "clients/pubsub/pubsub.h"
-#include "request/applier.h"
-#include "request/batch.h"
+#include "engine/applier.h"
+#include "request/batch/batch.h"
 #include "request/batch_runner.h"
-#include "request/blocking.h"
-#include "request/command_recorder.h"
 #include "request/memory/maxmemory.h"
-#include "request/read_path.h"
-#include "request/script_runner.h"
-#include "request/transaction_runner.h"
+#include "request/stages/blocking.h"
+#include "request/stages/command_recorder.h"
+#include "request/stages/read_path.h"
+#include "request/stages/script_runner.h"
+#include "request/stages/transaction_runner.h"
 
 namespace kiwi::request {
 
 // Has no state of its own. See Applier::Observer for the threads.
-class BatchApplier final : public Applier::Observer {
+class BatchApplier final : public engine::Applier::Observer {
  public:
   // The collaborators must outlive every call.
   struct Parts {
-    Applier& applier;
+    engine::Applier& applier;
     keyspace::Keyspace& keyspace;
     const runtime::Runtime& runtime;
     pubsub::Pubsub& pubsub;
@@ -56,6 +56,7 @@ class BatchApplier final : public Applier::Observer {
     if (parts_.blocked.woken()) [[unlikely]]
       RunWoken(static_cast<Batch*>(cause));
   }
+  void OnApplied() override;
   bool ReserveMemory(uint64_t bytes) override { return parts_.memory.ReserveForwarded(bytes); }
   void ReleaseMemory(uint64_t bytes) override { parts_.memory.budget().Return(bytes); }
   bool FreesMemory() const override { return parts_.memory.evictor().enabled(); }

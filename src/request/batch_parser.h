@@ -7,9 +7,9 @@
 #include "keyspace/keyspace.h"
 #include "net/connection.h"
 #include "net/resp/request_parser.h"
-#include "request/batch.h"
-#include "request/session_state.h"
-#include "request/stats.h"
+#include "request/batch/batch.h"
+#include "request/batch/session_state.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::request {
 

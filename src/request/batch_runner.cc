@@ -13,14 +13,14 @@
 #include "clients/pubsub/pubsub.h"
 #include "commands/core/once_call.h"
 #include "commands/scripting/function.h"
-#include "request/command_kind.h"
-#include "request/errors.h"
-#include "request/internal_write.h"
+#include "engine/command_kind.h"
+#include "engine/errors.h"
+#include "engine/internal_write.h"
+#include "engine/once.h"
+#include "engine/thread_state.h"
 #include "request/memory/write_estimate.h"
-#include "request/once.h"
 #include "request/request_path.h"
-#include "request/thread_state.h"
-#include "request/upload.h"
+#include "request/stages/upload.h"
 
 namespace kiwi::request {
 
@@ -43,7 +43,7 @@ bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
   return batch.outcome.reply_bytes() + batch.pass.log.side.size() > kPassReplyBytesMax ||
          batch.outcome.deferred.pending() || batch.outcome.deferred.parts() != 0 ||
          batch.session().closing() || batch.session().login.delayed() ||
-         (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
+         (engine::CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
 }
 
 // Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
@@ -128,7 +128,7 @@ commands::DetachedCall BeginDetachedCall(const Batch& batch) {
 
 void ClientBatch::Run() {
   if (!path_.dispatcher.OnDequeued(*this)) return;
-  const RunningAt level(priority());
+  const engine::RunningAt level(priority());
   if (outcome.deferred.pending()) [[unlikely]] {
     return runner_.RunDeferredReply(*this);
   }
@@ -136,12 +136,12 @@ void ClientBatch::Run() {
   if (trace_id != nullptr) [[unlikely]] {
     outcome.times.dequeued = Ticks::Now();
     KIWI_TRACE(*trace_id, "executing the request thread={}",
-               CurrentLoop() == nullptr ? "worker" : "net-loop");
+               engine::CurrentLoop() == nullptr ? "worker" : "net-loop");
   }
   runner_.RunPass(*this);
   // Wake the receivers of push messages now, unless this thread is a net loop, which does so at the
   // end of its iteration.
-  if (CurrentLoop() == nullptr) connection::PushQueue::Wake();
+  if (engine::CurrentLoop() == nullptr) connection::PushQueue::Wake();
 }
 
 void ClientBatch::ReadReady(raft::ReadProof proof) {
@@ -156,7 +156,7 @@ void ClientBatch::ReadRefused() {
 
 void ClientBatch::Failed(raft::ProposalError error) {
   if (trace_id != nullptr) [[unlikely]]
-    KIWI_TRACE(*trace_id, "write failed error=\"{}\"", ProposalErrorText(error));
+    KIWI_TRACE(*trace_id, "write failed error=\"{}\"", engine::ProposalErrorText(error));
   runner_.OnFailed(*this, error);
 }
 
@@ -178,7 +178,7 @@ void BatchRunner::RunPass(Batch& batch) {
     return step == Step::kDone ? Complete(batch) : Wait(batch, step);
   }
   TraceScope trace(batch.trace_id);
-  const Transaction& transaction = batch.session().multi;
+  const engine::Transaction& transaction = batch.session().multi;
   size_t prefetched = batch.pass.next;
   while (!batch.finished()) {
     if (batch.pass.next == prefetched) prefetched = path_.reads.Prefetch(batch, prefetched);
@@ -205,7 +205,7 @@ void BatchRunner::RunPass(Batch& batch) {
   Propose(batch);
   // On a net loop, do not write the log now. The loop writes it once per iteration, for all batches
   // together.
-  if (CurrentLoop() != nullptr) return;
+  if (engine::CurrentLoop() != nullptr) return;
   path_.dispatcher.workers_have_more() ? path_.node.WakeLog() : path_.node.Kick(MayBlock::kYes);
 }
 
@@ -230,8 +230,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
 
 // Returns kMoveToWorker, unless the circuit breaker refuses that wait.
 Step BatchRunner::AskForWorker(Batch& batch, const Request& request) {
-  const bool asks =
-      CurrentLoop() != nullptr && IsOnKeyspace(*request.command) && !batch.next_has_blocked();
+  const bool asks = engine::CurrentLoop() != nullptr && engine::IsOnKeyspace(*request.command) &&
+                    !batch.next_has_blocked();
   if (asks && !path_.breaker.Admit(Circuit::kWorkers, batch.priority(), batch.watched))
     return batch.Reject(path_.breaker.Refuse(Circuit::kWorkers, batch.priority()));
   batch.pass.needs_worker = true;
@@ -293,7 +293,7 @@ inline Step BatchRunner::RunCommand(Batch& batch, Request& request) {
   if (command.spec->detached) [[unlikely]]
     return ExecuteDetached(batch, request);
   if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
-    return CurrentLoop() != nullptr ? Step::kMoveToWorker : ExecuteLocally(batch, request);
+    return engine::CurrentLoop() != nullptr ? Step::kMoveToWorker : ExecuteLocally(batch, request);
   if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
     return ExecuteWrite(batch, request);
   }
@@ -306,7 +306,7 @@ inline Step BatchRunner::RunCommand(Batch& batch, Request& request) {
 }
 
 Step BatchRunner::ExecuteDetached(Batch& batch, Request& request) {
-  if (CurrentLoop() != nullptr || batch.has_pending_writes()) return Step::kMoveToWorker;
+  if (engine::CurrentLoop() != nullptr || batch.has_pending_writes()) return Step::kMoveToWorker;
   if (!batch.detached && batch.NeedsMemory(request)) {
     if (const auto step = path_.memory.Reserve(batch, request).StepFor(batch, /*deny_oom=*/true))
       return *step;
@@ -401,7 +401,7 @@ Step BatchRunner::ExecuteLocally(Batch& batch, Request& request) {
       error = check({path_.server, session.user().permissions, command, args, request.db});
     return error;
   };
-  ClientWriteScope client(session, recheck, path_.server.shared);
+  engine::ClientWriteScope client(session, recheck, path_.server.shared);
   const size_t begin = batch.outcome.replies.size();
   const Step step = path_.reads.Execute(batch, request);
   if (client.outcome_unknown() && !session.reports_unknown()) {
@@ -467,7 +467,8 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
 
 void BatchRunner::Propose(Batch& batch) {
   batch.SealRecords();
-  const net::Loop* const loop = CurrentLoop();  // The start of its iteration is precise enough.
+  const net::Loop* const loop =
+      engine::CurrentLoop();  // The start of its iteration is precise enough.
   const int64_t woke_ns = loop != nullptr ? loop->woke_ns() : 0;
   batch.watched.BeginWait(Circuit::kLog, woke_ns != 0 ? woke_ns : SystemClock().MonotonicNs());
   FailsFast(batch, batch.pass.begin) ? batch.Failed(raft::ProposalError::kNotLeader)
@@ -607,7 +608,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(error == ProposalError::kShed
                        ? path_.breaker.Refuse(Circuit::kLog, batch.priority())
-                       : std::string(ProposalErrorText(error)));
+                       : std::string(engine::ProposalErrorText(error)));
   if (path_.gate.fenced()) {
     text = unknown ? text + "; this node is fenced from its cluster" : path_.gate.Error();
     batch.session().CloseAfterReply();
@@ -634,7 +635,7 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   if ((pass.memory.awaited() && !unknown) || read_fails) {
     batch.DropRecords();
     path_.recorder.RejectVerbatim(batch, batch.requests[pass.next],
-                                  unknown ? std::string(kNoLeaderError) : text);
+                                  unknown ? std::string(engine::kNoLeaderError) : text);
     Advance(batch);
   }
   CompleteUnlessHeld(batch);
@@ -684,7 +685,7 @@ void BatchRunner::Complete(Batch& batch) {
   }
   if (outcome.times.sampled) outcome.times.completed = Ticks::Now();
   net::Loop& home = batch.session().loop();
-  if (&home == CurrentLoop()) {
+  if (&home == engine::CurrentLoop()) {
     LoopState::Of(home).Return(batch.on_return());
   } else {
     home.Post(&batch.on_return());
@@ -700,16 +701,16 @@ bool BatchRunner::MayReplicate(const Batch& batch) const {
 }
 
 bool BatchRunner::MayReplicate(const Command& command, commands::Args args,
-                               const QueuedCommands& queue) const {
+                               const engine::QueuedCommands& queue) const {
   if (!commands::CommandTable::ArityOk(command, args.size())) return false;
   if (command.Is(commands::Special::kExec)) {
-    return std::ranges::any_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
+    return std::ranges::any_of(queue.commands(), [&](const engine::QueuedCommands::Queued& queued) {
       return MayReplicate(*queued.command, queued.args, queue);
     });
   }
   if (command.Is(commands::kScript)) return path_.scripts.MayWrite(command, args);
   // SCRIPT LOAD and similar commands are logged, but Redis does not count them as writes.
-  return command.Is(commands::kMayReplicate) || IsDataWrite(command);
+  return command.Is(commands::kMayReplicate) || engine::IsDataWrite(command);
 }
 
 }  // namespace kiwi::request

@@ -7,7 +7,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "request/batch.h"
+#include "request/batch/batch.h"
 
 namespace kiwi::request {
 
@@ -67,7 +67,7 @@ class BatchRunner {
   void Complete(Batch& batch);
   void CompleteUnlessHeld(Batch& batch);
   bool MayReplicate(const commands::Command& command, commands::Args args,
-                    const QueuedCommands& queue) const;
+                    const engine::QueuedCommands& queue) const;
 
   RequestPath& path_;
 };

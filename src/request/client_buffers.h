@@ -8,8 +8,8 @@
 #include "base/memory_account.h"
 #include "clients/connection/client_settings.h"
 #include "net/connection.h"
-#include "request/dispatcher.h"
-#include "request/session_state.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/session_state.h"
 
 namespace kiwi::request {
 

@@ -28,10 +28,10 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "request/errors.h"
+#include "engine/errors.h"
 #include "request/peer_answers.h"
-#include "request/peer_requests.h"
 #include "request/request_path.h"
+#include "request/stages/peer_requests.h"
 
 namespace kiwi::commands {
 namespace {
@@ -86,7 +86,7 @@ uint64_t CountClients(const peers::Outcome<request::ClientCount>& outcome) {
 // Replies that the command has run on only some nodes. `effect` says what it has done there.
 void ReplyIncomplete(const std::string& silent, const std::string& effect,
                      resp::ReplyWriter& reply) {
-  reply.Error(std::string(request::kIncompleteCode) + " " + silent +
+  reply.Error(std::string(engine::kIncompleteCode) + " " + silent +
               " did not answer, so the command may not have taken effect there; " + effect);
 }
 
@@ -234,7 +234,7 @@ bool ParseTrackingOptions(Context& ctx, TrackingOptions* options) {
       parser.Require(options->redirect.id == 0,
                      "ERR A client can only redirect to a single other client");
       options->redirect = FindTarget(ctx, static_cast<uint64_t>(parser.Int()));
-      parser.Require(options->redirect.id != 0, request::kNoRedirectTargetError);
+      parser.Require(options->redirect.id != 0, engine::kNoRedirectTargetError);
     } else if (parser.Eat("prefix", 1)) {
       options->prefixes.emplace_back(parser.Next());
     } else {
@@ -487,9 +487,9 @@ void ImportSource(Context& ctx) {
   ctx.reply.Error("ERR Server is not in import mode");
 }
 
-constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
-constexpr uint32_t kOwnSetting = kOwn | kCheap | kAllowBusy;
-constexpr uint32_t kOperator = kOwn | kAdmin;
+constexpr Flags kOwn = kNoScript | kLoading | kStale;
+constexpr Flags kOwnSetting = kOwn | kCheap | kAllowBusy;
+constexpr Flags kOperator = kOwn | kAdmin;
 
 constexpr std::string_view kPerClient = "O(N) where N is the number of connections";
 
@@ -638,7 +638,7 @@ constexpr CommandSpec kWaitCommands[] = {
 
 // --- transactions ---
 
-constexpr uint32_t kTransactionFlags = kNoScript | kLoading | kStale | kTransaction;
+constexpr Flags kTransactionFlags = kNoScript | kLoading | kStale | kTransaction;
 
 // These rows have no handlers, because the transaction runner executes them.
 constexpr CommandSpec kTransactionCommands[] = {

@@ -6,9 +6,9 @@
 
 #include "base/clock.h"
 #include "base/process.h"
-#include "request/dispatcher.h"
-#include "request/engine.h"
-#include "request/thread_state.h"
+#include "engine/engine.h"
+#include "engine/thread_state.h"
+#include "request/batch/dispatcher.h"
 
 namespace kiwi::request {
 
@@ -22,8 +22,9 @@ constexpr int64_t kBreakerMs = 100;
 
 }  // namespace
 
-LoopDriver::LoopDriver(Engine* engine, const Dispatcher* dispatcher, Backpressure* backpressure,
-                       Breaker* breaker, pubsub::Pubsub* pubsub, Clock* clock)
+LoopDriver::LoopDriver(engine::Engine* engine, const Dispatcher* dispatcher,
+                       Backpressure* backpressure, Breaker* breaker, pubsub::Pubsub* pubsub,
+                       Clock* clock)
     : engine_(engine),
       dispatcher_(dispatcher),
       backpressure_(backpressure),
@@ -65,7 +66,7 @@ bool LoopDriver::RunTurn(net::Loop& loop) {
   LoopState& state = LoopState::Of(loop);
   scheduler::PriorityChannel& channel = state.channel();
   const uint64_t start = Ticks::Now();
-  SetCurrentLoop(&loop, start);
+  engine::SetCurrentLoop(&loop, start);
   const Priority sliced_from = dispatcher_->sliced_from(loop.woke_ns());
   if (loop.woke_ns() != 0) loop.SliceFrom(sliced_from);
   state.upcoming_keys().Prefetch(engine_->keyspace());
@@ -116,7 +117,7 @@ void ApplyDispatcher::Schedule(bool fast) {
 
 void ApplyDispatcher::Apply(scheduler::UniqueTask& task) {
   task.Rearm();
-  node_->ApplyCommitted(ThreadMayBlock());
+  node_->ApplyCommitted(engine::ThreadMayBlock());
 }
 
 }  // namespace kiwi::request

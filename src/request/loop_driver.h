@@ -10,22 +10,24 @@
 #include "clients/pubsub/pubsub.h"
 #include "net/loop.h"
 #include "net/loop_pool.h"
-#include "request/breaker.h"
-#include "request/dispatcher.h"
+#include "request/batch/breaker.h"
+#include "request/batch/dispatcher.h"
 
 namespace kiwi::raft {
 class Node;
 }
 
-namespace kiwi::request {
-
+namespace kiwi::engine {
 class Engine;
+}
+
+namespace kiwi::request {
 
 // Gives each net loop its state and timers, and executes queued tasks inline on it. Thread-safe.
 class LoopDriver {
  public:
   // The collaborators must outlive all calls to this object.
-  LoopDriver(Engine* engine, const Dispatcher* dispatcher, Backpressure* backpressure,
+  LoopDriver(engine::Engine* engine, const Dispatcher* dispatcher, Backpressure* backpressure,
              Breaker* breaker, pubsub::Pubsub* pubsub, Clock* clock);
 
   // Prepares a new loop. Call it before the loop's thread starts.
@@ -41,7 +43,7 @@ class LoopDriver {
   // Returns true if work is left.
   bool RunTurn(net::Loop& loop);
 
-  Engine* const engine_;
+  engine::Engine* const engine_;
   const Dispatcher* const dispatcher_;
   Backpressure* const backpressure_;
   Breaker* const breaker_;

@@ -6,7 +6,7 @@
 #include "commands/core/client_info.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
-#include "request/peer_requests.h"
+#include "request/stages/peer_requests.h"
 
 namespace kiwi::request {
 

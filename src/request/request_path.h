@@ -6,17 +6,17 @@
 #include <utility>
 
 #include "raft/node/node.h"
-#include "request/admission.h"
-#include "request/blocking.h"
-#include "request/command_recorder.h"
-#include "request/dispatcher.h"
-#include "request/fetcher.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/parked_batches.h"
 #include "request/memory/maxmemory.h"
-#include "request/parked_batches.h"
-#include "request/peer_requests.h"
-#include "request/read_path.h"
-#include "request/script_runner.h"
-#include "request/transaction_runner.h"
+#include "request/stages/admission.h"
+#include "request/stages/blocking.h"
+#include "request/stages/command_recorder.h"
+#include "request/stages/fetcher.h"
+#include "request/stages/peer_requests.h"
+#include "request/stages/read_path.h"
+#include "request/stages/script_runner.h"
+#include "request/stages/transaction_runner.h"
 
 namespace kiwi::request {
 
@@ -35,7 +35,7 @@ struct RequestPath {
     pubsub::Pubsub* pubsub;
     pubsub::Monitors* monitors;
     pubsub::KeyspaceEvents* events;
-    const ClientGate* gate;
+    const engine::ClientGate* gate;
     Breaker* breaker;
     Dispatcher* dispatcher;
     BlockedClients* blocked;
@@ -88,7 +88,7 @@ struct RequestPath {
   const commands::ServerView& server;
   peers::PeerCalls& peers;
   pubsub::Pubsub& pubsub;
-  const ClientGate& gate;
+  const engine::ClientGate& gate;
   Breaker& breaker;
   Dispatcher& dispatcher;
   BlockedClients& blocked;

@@ -13,12 +13,12 @@
 #include "base/thresholds.h"
 #include "net/loop_pool.h"
 #include "net/resp/reply_writer.h"
-#include "request/admission.h"
-#include "request/blocking.h"
-#include "request/breaker.h"
-#include "request/dispatcher.h"
+#include "request/batch/breaker.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/stats.h"
 #include "request/request_path.h"
-#include "request/stats.h"
+#include "request/stages/admission.h"
+#include "request/stages/blocking.h"
 
 namespace kiwi::request {
 

@@ -15,12 +15,12 @@
 #include "clients/connection/client_settings.h"
 #include "clients/connection/push_queue.h"
 #include "net/connection.h"
-#include "request/batch.h"
+#include "request/batch/batch.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/session_state.h"
 #include "request/batch_parser.h"
 #include "request/batch_runner.h"
 #include "request/client_buffers.h"
-#include "request/dispatcher.h"
-#include "request/session_state.h"
 #include "request/tracing.h"
 
 namespace kiwi::request {

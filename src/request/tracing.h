@@ -12,8 +12,8 @@
 
 #include "base/clock.h"
 #include "base/trace.h"
-#include "request/batch.h"
-#include "request/stats.h"
+#include "request/batch/batch.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::request {
 

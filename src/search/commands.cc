@@ -26,12 +26,12 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/shared_state.h"
+#include "engine/internal_write.h"
+#include "engine/thread_state.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_check.h"
-#include "request/internal_write.h"
 #include "request/request_path.h"
-#include "request/thread_state.h"
 #include "search/aggregate/plan.h"
 #include "search/language/request.h"
 #include "search/language/schema.h"
@@ -202,7 +202,7 @@ bool DeleteIndexedKeys(Context& ctx, const IndexRef& index) {
     if (auto* const shards = ShardsOf(ctx)) return shards->DeleteDocuments(ctx, index);
     if (const Status admitted = search::AdmitDeletion(*ctx.server->path, *index); !admitted.ok())
       return fail(admitted.message());
-    const request::WriteResult step = request::ExecuteInternalWrite(
+    const engine::WriteResult step = engine::ExecuteInternalWrite(
         ctx.server->path->node, 0, search::MakeDeleteDocumentsCommand(*index, cursor));
     if (!step.ok()) return fail(step.status().message());
     cursor = step->count;
@@ -228,8 +228,7 @@ void FtDropIndex(Context& ctx) {
   BindToIndexes(ctx, *index, *index, &drop);
   if (keeps) return ChangeDefinition(ctx, drop);
   if (!DeleteIndexedKeys(ctx, index)) return;
-  const request::WriteResult dropped =
-      request::ExecuteInternalWrite(ctx.server->path->node, 0, drop);
+  const engine::WriteResult dropped = engine::ExecuteInternalWrite(ctx.server->path->node, 0, drop);
   if (dropped.ok()) return ctx.reply.Ok();
   const std::string_view error = dropped.status().message();
   if (error == kUnknownIndex) return ctx.reply.Error(error);
@@ -318,9 +317,7 @@ void FtList(Context& ctx) {
 
 // --- queries ---
 
-int64_t LockedQueriesEndNs() {
-  return request::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs;
-}
+int64_t LockedQueriesEndNs() { return engine::StripesHeldSinceNs() + kLockedQueryMsMax * kNsPerMs; }
 
 // Returns false, after replying, if the queries of a transaction or script have used up their time.
 bool RequireTimeLeft(Context& ctx) {

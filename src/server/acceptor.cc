@@ -11,8 +11,8 @@
 #include "base/log.h"
 #include "net/connection.h"
 #include "net/loop_pool.h"
-#include "request/dispatcher.h"
-#include "request/stats.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::server {
 namespace {

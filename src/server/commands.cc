@@ -20,9 +20,9 @@
 #include "commands/first_shard.h"
 #include "config/config.h"
 #include "config/table.h"
+#include "engine/engine.h"
+#include "engine/thread_state.h"
 #include "keyspace/slot_states.h"
-#include "request/engine.h"
-#include "request/thread_state.h"
 #include "server/components.h"
 #include "storage/fs/filesystem.h"
 
@@ -33,7 +33,7 @@ namespace {
 // changes run one at a time, and in a sharded cluster the change in progress may wait a long time
 // for shard 1.
 std::optional<scheduler::WorkerPool::LongWait> LongWaitIfSharded(Context& ctx) {
-  if (!ctx.keyspace.slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
+  if (!ctx.keyspace.slots().sharded() || engine::ThreadMayBlock() == MayBlock::kNo)
     return std::nullopt;
   return std::optional<scheduler::WorkerPool::LongWait>(std::in_place);
 }
@@ -84,7 +84,7 @@ void ConfigSet(Context& ctx) {
     options.emplace_back(ctx.args[i], ctx.args[i + 1]);
   }
   const auto wait = LongWaitIfSharded(ctx);
-  const auto error = ctx.server->config->Set(options, request::ThreadMayBlock());
+  const auto error = ctx.server->config->Set(options, engine::ThreadMayBlock());
   if (!error) return ctx.reply.Ok();
   if (error->unknown) {
     return ctx.reply.Error("ERR Unknown option or number of arguments for CONFIG SET - '" +
@@ -102,7 +102,7 @@ void ResetStat(Context& ctx) {
 Status RewriteFile(Context& ctx) {
   // Refuse while holding stripe locks: the rewrite may wait for another thread that needs those
   // locks, which would deadlock.
-  if (request::HoldsStripes()) {
+  if (engine::HoldsStripes()) {
     return {StatusCode::kFailedPrecondition, "not allowed inside a transaction"};
   }
   const auto wait = LongWaitIfSharded(ctx);
@@ -126,7 +126,7 @@ void Rewrite(Context& ctx) {
   ctx.reply.Error("ERR Rewriting config file: " + std::string(status.message()));
 }
 
-constexpr uint32_t kConfigFlags = kAdmin | kNoScript | kLoading | kStale;
+constexpr Flags kConfigFlags = kAdmin | kNoScript | kLoading | kStale;
 constexpr std::string_view kPerOption =
     "O(N) when N is the number of configuration parameters provided";
 
@@ -203,8 +203,8 @@ void Shutdown(Context& ctx) {
   ctx.session->CloseAfterReply();  // As in Redis, a successful SHUTDOWN sends no reply.
 }
 
-constexpr uint32_t kOperator = kAdmin | kNoScript;
-constexpr uint32_t kLoadsModule = kOperator | kNoAsyncLoading;
+constexpr Flags kOperator = kAdmin | kNoScript;
+constexpr Flags kLoadsModule = kOperator | kNoAsyncLoading;
 
 constexpr CommandSpec kModuleSubcommands[] = {
     Help("5.0.0"),

@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "base/memory_usage.h"
-#include "request/engine.h"
+#include "engine/engine.h"
+#include "engine/thread_state.h"
 #include "request/peer_answers.h"
-#include "request/thread_state.h"
 #include "server/derived_defaults.h"
 #include "storage/fs/files.h"
 
@@ -29,7 +29,7 @@ membership::Presentation PresentationOf(const ServerOptions& options) {
                                                                        : Presentation::kOneServer;
 }
 
-// Returns the capacity for memory::PressureControl. A configured maxmemory is trusted to fit.
+// Returns the capacity for upkeep::PressureControl. A configured maxmemory is trusted to fit.
 uint64_t CacheCapacity(const ServerOptions& options, const config::Config& config) {
   if (!options.cluster || !options.engine.cache_mode()) return 0;
   const uint64_t limit = memory::LimitBytes();
@@ -39,7 +39,7 @@ uint64_t CacheCapacity(const ServerOptions& options, const config::Config& confi
 }
 
 std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
-                                                 request::Engine& engine, peers::PeerCalls* calls,
+                                                 engine::Engine& engine, peers::PeerCalls* calls,
                                                  Clock* clock) {
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
@@ -63,7 +63,7 @@ request::Breaker::Log LogOfBreaker(raft::Node& node, bool in_cluster,
 
 }  // namespace
 
-Components::Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
+Components::Components(ServerOptions server_options, std::unique_ptr<engine::Engine> open_engine,
                        config::Config* config, Clock* node_clock, ProcessHooks process)
     : options(std::move(server_options)),
       clock(node_clock),
@@ -242,7 +242,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
         stats.slots().Reset(slot);
     }
   });
-  engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
+  engine->keyspace().SetBetweenHolds([this] { engine::RunMoreUrgent(channel); });
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
     path.blocked.OnSlotsChanged(before, engine->keyspace().slots());
   });

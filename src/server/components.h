@@ -24,20 +24,13 @@
 #include "commands/core/server_view.h"
 #include "monitoring/services.h"
 #include "net/loop_pool.h"
-#include "request/admission.h"
+#include "request/batch/breaker.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/stats.h"
 #include "request/batch_applier.h"
-#include "request/breaker.h"
-#include "request/dispatcher.h"
 #include "request/loop_driver.h"
-#include "request/memory/access_reporter.h"
-#include "request/memory/client_evictor.h"
-#include "request/memory/defragmenter.h"
-#include "request/memory/event_trimmer.h"
-#include "request/memory/pressure_control.h"
-#include "request/memory/reclaimer.h"
-#include "request/memory/tier_control.h"
 #include "request/request_path.h"
-#include "request/stats.h"
+#include "request/stages/admission.h"
 #include "search/node/service.h"
 #include "server/acceptor.h"
 #include "server/conditions.h"
@@ -47,8 +40,15 @@
 #include "server/faults.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
+#include "upkeep/access_reporter.h"
+#include "upkeep/client_evictor.h"
+#include "upkeep/defragmenter.h"
+#include "upkeep/event_trimmer.h"
+#include "upkeep/pressure_control.h"
+#include "upkeep/reclaimer.h"
+#include "upkeep/tier_control.h"
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -74,7 +74,7 @@ struct ProcessHooks {
 // struct is destroyed.
 struct Components {
   // `config`, the clock and `process.faults` must outlive the struct.
-  Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
+  Components(ServerOptions server_options, std::unique_ptr<engine::Engine> open_engine,
              config::Config* config, Clock* node_clock, ProcessHooks process);
 
   membership::LocalNode local_node();
@@ -85,10 +85,10 @@ struct Components {
   Clock* const clock;
   const ProcessHooks hooks;
   commands::ServerView view;  // Fully set before Server::Start, and constant afterwards.
-  const std::unique_ptr<request::Engine> engine;
+  const std::unique_ptr<engine::Engine> engine;
   peers::PeerCalls peer_calls;
   const std::unique_ptr<membership::Cluster> cluster;  // Null without a raft.port.
-  request::ClientGate client_gate;
+  engine::ClientGate client_gate;
   backup::Backups backups;
   acl::AclUsers users;
   acl::AuditLog audit;
@@ -133,13 +133,13 @@ struct Components {
   search::Service search;
   FaultCalls fault_calls;
   DebugPauses debug;
-  memory::Reclaimer reclaimer;
-  memory::EventTrimmer event_trimmer;
-  memory::AccessReporter access_reporter;
-  memory::Defragmenter defragmenter;
-  memory::PressureControl pressure_control;
-  memory::TierControl tier_control;
-  memory::ClientEvictor client_evictor;
+  upkeep::Reclaimer reclaimer;
+  upkeep::EventTrimmer event_trimmer;
+  upkeep::AccessReporter access_reporter;
+  upkeep::Defragmenter defragmenter;
+  upkeep::PressureControl pressure_control;
+  upkeep::TierControl tier_control;
+  upkeep::ClientEvictor client_evictor;
   Cron cron;
   ServerConditions conditions{this};
 };

@@ -13,7 +13,7 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "cluster/shards/sharding.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 #include "server/components.h"
 #include "storage/fs/filesystem.h"
 
@@ -121,7 +121,7 @@ std::string DescribeOverload(Components& parts) {
 }
 
 // A disk is low if it is 90 % full, and may lack the space for the next checkpoint and a full log.
-std::string DescribeLowDisk(request::Engine& engine) {
+std::string DescribeLowDisk(engine::Engine& engine) {
   if (!engine.disk().log_on_disk()) return {};
   const uint64_t needed =
       engine.keyspace().memory_bytes() + engine.node().checkpoints().log_bytes_max();

@@ -3,9 +3,9 @@
 #include <string>
 
 #include "base/memory_usage.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
-#include "request/thread_state.h"
+#include "engine/engine.h"
+#include "engine/internal_write.h"
+#include "engine/thread_state.h"
 #include "server/components.h"
 
 namespace kiwi::server {
@@ -75,10 +75,10 @@ void Cron::LogWallClock() {
   if (!node.ReadAllowed() || node.storage_failed() || !node.running_clock().WallClockWasSet())
     return;
   if (wall_clock_under_way_.exchange(true)) return;
-  request::InternalWrite::Propose(
+  engine::InternalWrite::Propose(
       node, scheduler::Priority::kHigh, 0, {std::string(commands::kExpireCommand)},
-      [this](const request::WriteResult&) { wall_clock_under_way_ = false; });
-  node.Kick(request::ThreadMayBlock());
+      [this](const engine::WriteResult&) { wall_clock_under_way_ = false; });
+  node.Kick(engine::ThreadMayBlock());
 }
 
 void Cron::PersistLossMark(scheduler::UniqueTask& task) {

@@ -21,11 +21,11 @@
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/script_host.h"
+#include "engine/engine.h"
+#include "engine/thread_state.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/tier/load_scope.h"
 #include "net/resp/reply_check.h"
-#include "request/engine.h"
-#include "request/thread_state.h"
 #include "server/components.h"
 
 namespace kiwi::server {
@@ -208,7 +208,7 @@ void SetActiveExpire(Context& ctx) {
 }
 
 void Diverge(Context& ctx) {
-  request::Engine& engine = *ctx.server->components->engine;
+  engine::Engine& engine = *ctx.server->components->engine;
   KIWI_LOG(kWarn, "fault injected node={} kind=divergence", engine.node().id());
   engine.applier().PlantDivergence();
   ctx.reply.Ok();
@@ -344,7 +344,7 @@ void QuicklistPackedThreshold(Context& ctx) {
 
 // Writes a checkpoint and loads it, as a restart would.
 Status ReloadCheckpoint(server::Components& parts) {
-  if (request::HoldsStripes()) {
+  if (engine::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
   constexpr int kTries = 100;  // Retry, because any concurrent write makes an attempt fail.

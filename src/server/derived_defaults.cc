@@ -9,8 +9,8 @@
 #include "base/memory_usage.h"
 #include "datadir/identity.h"
 #include "datadir/options.h"
+#include "engine/tier_settings.h"
 #include "raft/node/node_options.h"
-#include "request/memory/tier_control.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::server {
@@ -48,7 +48,7 @@ std::vector<config::DerivedDefault> CacheDefaults(const datadir::DataDirOptions&
   const bool has_peers = values[config::IndexOf("raft.port")].number != 0;
   const bool scratch_in_memory = has_peers && storage::ScratchTakesMemory(disk.dir);
   auto data_bytes = static_cast<uint64_t>(values[config::IndexOf("maxmemory")].number);
-  const uint64_t tier_bytes = config::ReadValues(memory::TierRows, values).memory_bytes;
+  const uint64_t tier_bytes = config::ReadValues(engine::TierRows, values).memory_bytes;
   if (contained || tier_bytes != 0) {
     const uint64_t derived =
         tier_bytes != 0 ? keyspace::TierOptions::kUsualDataPerByte * std::min(tier_bytes, kDataMax)
@@ -109,7 +109,7 @@ std::vector<config::DerivedDefault> DeriveServerDefaults(std::span<const config:
   const bool is_image = values[config::IndexOf("runtime.container")].number != 0;
   if (is_image && !configured("dir")) disk.dir = ".";
   std::vector<config::DerivedDefault> defaults = CacheDefaults(disk, values, configured);
-  const uint64_t tier_bytes = config::ReadValues(memory::TierRows, values).memory_bytes;
+  const uint64_t tier_bytes = config::ReadValues(engine::TierRows, values).memory_bytes;
   AddGrowthLimit(tier_bytes, &defaults);
   AddTierDefaults(tier_bytes, &defaults);
   if (std::ranges::any_of(

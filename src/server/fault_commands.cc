@@ -10,7 +10,7 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
-#include "request/errors.h"
+#include "engine/errors.h"
 #include "server/components.h"
 #include "server/fault_calls.h"
 #include "server/faults.h"
@@ -144,7 +144,7 @@ void FaultClear(Context& ctx) {
   if (others.silent.empty()) return ReplyFaultNumber(ctx, own + others.count);
   ctx.reply.Error(
       fmt::format("{} {} did not answer, so faults may be left there; faults cleared elsewhere: {}",
-                  request::kIncompleteCode, others.silent, own + others.count));
+                  engine::kIncompleteCode, others.silent, own + others.count));
 }
 
 void FaultLog(Context& ctx) {
@@ -177,7 +177,7 @@ void FaultDisk(Context& ctx) {
 // A net loop clears its own node's faults, because those may be what blocks all workers.
 bool NamesNoNode(Args args) { return args.size() <= 2; }
 
-constexpr uint32_t kFaultFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
+constexpr Flags kFaultFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
 
 constexpr CommandSpec kFaultCommands[] = {
     Spec("fault.clear", FaultClear, -1, kFaultFlags | kCheap, kNoKeys,

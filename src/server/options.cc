@@ -20,9 +20,9 @@
 #include "commands/core/renames.h"
 #include "commands/scripting/lua/watch.h"
 #include "config/secret.h"
+#include "engine/engine.h"
 #include "monitoring/options.h"
 #include "net/resolver.h"
-#include "request/engine.h"
 #include "server/descriptors.h"
 #include "server/server.h"
 #include "server/service.h"
@@ -270,7 +270,7 @@ void ApplyDispatchOptions(const request::DispatchOptions& options, Components* p
 
 ServerOptions MakeServerOptions(const Config& config) {
   ServerOptions options;
-  options.tier = config.Read(memory::TierRows);
+  options.tier = config.Read(engine::TierRows);
   options.member = config.Read(membership::MemberRows);
   options.audit = config.Read(acl::AuditRows);
   options.acceptor = config.Read(AcceptorRows);
@@ -422,11 +422,11 @@ void BindSettings(Config* config, Server* server) {
                  [parts](const auto& o) { parts->client_settings.SetDefaultPriorities(o); });
   config->OnChange(membership::MemberRows,
                    [parts](const auto& o) { parts->membership.SetOptions(o); });
-  config->Follow(memory::AccountRows,
+  config->Follow(upkeep::AccountRows,
                  [](uint64_t bytes) { memory::Account::OfProcess().SetCapacityMax(bytes); });
-  config->Follow(memory::ClientEvictorRows,
+  config->Follow(upkeep::ClientEvictorRows,
                  [parts](int64_t limit) { parts->client_evictor.SetLimit(limit); });
-  config->Follow(memory::DefragmenterRows,
+  config->Follow(upkeep::DefragmenterRows,
                  [parts](const auto& o) { parts->defragmenter.SetOptions(o); });
   config->Follow(pubsub::TrackingRows, [parts](size_t keys) { parts->tracking.SetMaxKeys(keys); });
   config->Follow(raft::NodeRows, [parts](const raft::NodeOptions& o) {
@@ -458,11 +458,11 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(raft::NodeRows);
   table->Add(raft::TimeoutRows);
   table->Add(datadir::DataDirRows);
-  table->Add(memory::TierRows);
+  table->Add(engine::TierRows);
   table->Add(keyspace::SettingRows);
   table->Add(datadir::KeySourceRows);
   table->Add(backup::SaveRows);
-  table->Add(memory::DefragmenterRows);
+  table->Add(upkeep::DefragmenterRows);
   table->Add(shards::ShardRows);
   table->Add(ServiceRows);
   monitoring::AddOptions(table);
@@ -472,8 +472,8 @@ void AddFeatureOptions(config::TableBuilder* table) {
   table->Add(acl::UserRows);
   table->Add(acl::AuditRows);
   table->Add(sentinel::SentinelRows);
-  table->Add(memory::ClientEvictorRows);
-  table->Add(memory::AccountRows);
+  table->Add(upkeep::ClientEvictorRows);
+  table->Add(upkeep::AccountRows);
   table->Add(replicas::FeedRows);
   table->Add(pubsub::TrackingRows);
   table->Add(lua::WatchRows);
@@ -499,7 +499,7 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
            backup::FindPersistenceConflicts(values),
            connection::FindConflicts(read(connection::PriorityRows)),
            FindConflicts(read(FaultRows)),
-           memory::FindConflicts(read(memory::TierRows)),
+           engine::FindConflicts(read(engine::TierRows)),
        }) {
     std::ranges::copy(found, std::back_inserter(conflicts));
   }

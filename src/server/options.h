@@ -17,11 +17,11 @@
 #include "commands/acl/users.h"
 #include "config/config.h"
 #include "datadir/options.h"
+#include "engine/tier_settings.h"
 #include "monitoring/metrics_service.h"
 #include "monitoring/otlp_exporter.h"
 #include "net/tls/store.h"
-#include "request/breaker.h"
-#include "request/memory/tier_control.h"
+#include "request/batch/breaker.h"
 #include "server/acceptor.h"
 #include "server/pool_autoscaler.h"
 
@@ -32,7 +32,7 @@ class Server;
 // The options as they were at startup.
 struct ServerOptions {
   datadir::DataDirOptions engine;
-  memory::TierSettings tier;
+  engine::TierSettings tier;
   membership::MemberOptions member;
   // Absent if the node can never have peers.
   std::optional<membership::ClusterOptions> cluster;

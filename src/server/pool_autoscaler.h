@@ -16,8 +16,8 @@
 #include "base/scheduler/worker_pool.h"
 #include "config/option.h"
 #include "net/loop_pool.h"
-#include "request/dispatcher.h"
-#include "request/stats.h"
+#include "request/batch/dispatcher.h"
+#include "request/batch/stats.h"
 #include "server/idle_cores.h"
 
 namespace kiwi::raft {

@@ -37,8 +37,8 @@
 #include "config/command_line.h"
 #include "config/config.h"
 #include "datadir/data_dir.h"
+#include "engine/engine.h"
 #include "monitoring/metrics_service.h"
-#include "request/engine.h"
 #include "search/import/aof_replay.h"
 #include "server/descriptors.h"
 #include "server/faults.h"
@@ -117,9 +117,9 @@ Status StartServer(Server& server, const std::function<void()>& begin_shutdown) 
 // meanwhile ends the process at once. That is safe, because the node has served nobody yet, and
 // every step is written to survive a crash. An orderly stop would only have to free the half-loaded
 // data.
-Result<std::unique_ptr<request::Engine>> OpenEngine(const config::CommandLine& line,
-                                                    backup::Adoption& adoption,
-                                                    const ServerOptions& options, Clock* clock) {
+Result<std::unique_ptr<engine::Engine>> OpenEngine(const config::CommandLine& line,
+                                                   backup::Adoption& adoption,
+                                                   const ServerOptions& options, Clock* clock) {
   std::atomic<bool> restoring{!line.restore_from.empty()};
   runtime::Service watch("kiwi-signals");
   KIWI_RETURN_IF_ERROR(OnStopSignal(&watch, [&restoring] {
@@ -400,10 +400,10 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { Restart(restart_args); };
   ExitDeadline deadline;
-  const Result<keyspace::Tier::Handle> tier = memory::OpenTier(options.tier, options.engine);
+  const Result<keyspace::Tier::Handle> tier = engine::OpenTier(options.tier, options.engine);
   if (!tier.ok()) return Fail(tier.status());
   backup::Adoption adoption(&config, search::ReplayIndexCommand, &clock);
-  Result<std::unique_ptr<request::Engine>> engine = OpenEngine(line, adoption, options, &clock);
+  Result<std::unique_ptr<engine::Engine>> engine = OpenEngine(line, adoption, options, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (fault_options.poison) fault::EnablePoison();

@@ -9,8 +9,8 @@
 #include "cluster/shards/node/bus.h"
 #include "cluster/shards/sharding.h"
 #include "config/secret.h"
+#include "engine/engine.h"
 #include "net/listener.h"
-#include "request/engine.h"
 #include "search/shards/sharded_search.h"
 
 namespace kiwi::server {
@@ -37,7 +37,7 @@ Status MeetPeers(Components& parts) {
 // the case just before a restart, and for up to three seconds after startup, while the node waits
 // for confirmation that its shard is up to date. A short replay is waited out in the same way.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
-  const request::ClientGate& gate = parts.client_gate;
+  const engine::ClientGate& gate = parts.client_gate;
   // After the check-in, PING fails until the next health check, and libraries would back off.
   const bool waits = (!gate.checked_in() && gate.state() == identity::State::kWaiting) ||
                      (parts.options.cluster_enabled && gate.open() && !gate.PingError().empty());
@@ -74,7 +74,7 @@ Status CheckStoredPasswordProtects(const Components& parts) {
 
 }  // namespace
 
-Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
+Server::Server(const ServerOptions& options, std::unique_ptr<engine::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), config, clock, hooks) {
   if (options.cluster_enabled && parts_.cluster) {

@@ -15,7 +15,7 @@ namespace kiwi::shards {
 class RefusingBus;
 }
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -32,7 +32,7 @@ inline constexpr int64_t kClosingMs = 3000;
 class Server {
  public:
   // `config`, `clock` and `hooks.faults` must outlive the server.
-  Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
+  Server(const ServerOptions& options, std::unique_ptr<engine::Engine> engine,
          config::Config* config, Clock* clock, const ProcessHooks& hooks);
   ~Server();
 

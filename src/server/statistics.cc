@@ -15,7 +15,7 @@
 #include "commands/core/modules.h"
 #include "config/config.h"
 #include "config/table.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 #include "server/components.h"
 #include "server/service.h"
 

@@ -19,8 +19,8 @@
 #include "cluster/shards/sharding.h"
 #include "config/config.h"
 #include "datadir/identity.h"
+#include "engine/engine.h"
 #include "raft/identity/admission.h"
-#include "request/engine.h"
 #include "server/options.h"
 #include "server/server.h"
 #include "storage/fs/process_files.h"
@@ -84,7 +84,7 @@ class Member {
     KIWI_CHECK(server::SetUpCluster(*config_, &options).ok(), "cannot set up the cluster");
     options.cluster->transport.faults = given.faults;
     server_ = std::make_unique<server::Server>(
-        options, request::Engine::Open(options.engine, &SystemClock()).value(), config_.get(),
+        options, engine::Engine::Open(options.engine, &SystemClock()).value(), config_.get(),
         &SystemClock(),
         server::ProcessHooks{.request_shutdown = [](bool) {}, .request_restart = [] {}});
     server::BindSettings(config_.get(), server_.get());

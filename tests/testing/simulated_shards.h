@@ -23,10 +23,10 @@
 #include "cluster/shards/node/local_shard.h"
 #include "commands/acl/users.h"
 #include "datadir/identity.h"
+#include "engine/engine.h"
+#include "engine/internal_write.h"
 #include "keyspace/types/string_value.h"
 #include "raft/identity/admission.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
 #include "testing/memory_network.h"
 #include "testing/simulation.h"
 #include "testing/start_node.h"
@@ -45,14 +45,14 @@ struct ShardNode {
 
   explicit ShardNode(const Place& place)
       : clock(place.simulation->clock()),
-        engine(request::Engine::Open(place.options, clock).value()),
+        engine(engine::Engine::Open(place.options, clock).value()),
         calls(place.network, identity::AddressOf(place.options.self)) {}
 
   raft::Node& node() { return engine->node(); }
   shards::ShardState state() const { return *store.state(); }
   // Applies a write, and returns its reply in RESP2.
   std::string Write(const std::vector<std::string>& args) {
-    return request::ToResp(request::ExecuteInternalWrite(node(), 0, args));
+    return engine::ToResp(engine::ExecuteInternalWrite(node(), 0, args));
   }
   // Returns the strings in a slot, even if this shard does not own it.
   std::map<std::string, std::string> ReadSlot(uint16_t slot) {
@@ -86,7 +86,7 @@ struct ShardNode {
   }
 
   Clock* const clock;
-  const std::unique_ptr<request::Engine> engine;
+  const std::unique_ptr<engine::Engine> engine;
   MemoryNetwork::Endpoint calls;
   const std::atomic<bool> serving{true};
   shards::Store store{&engine->keyspace().metadata(), &node()};

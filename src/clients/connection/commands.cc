@@ -111,8 +111,8 @@ void Hello(Context& ctx) {
              ctx.server->config->GetText("availability-zone"), ctx.reply);
 }
 
-constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
-constexpr uint32_t kAnyStateOrSubscribed = kAnyState | kWhileSubscribed;
+constexpr Flags kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
+constexpr Flags kAnyStateOrSubscribed = kAnyState | kWhileSubscribed;
 
 constexpr CommandSpec kConnectionCommands[] = {
     Spec("auth", Auth, -2, kAnyState, kNoKeys,

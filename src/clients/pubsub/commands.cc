@@ -109,9 +109,9 @@ void Monitor(Context& ctx) {
   if (ctx.session->subscriptions().Monitor()) ctx.reply.Ok();
 }
 
-constexpr uint32_t kListens = kPubsub | kNoScript | kLoading | kStale | kCheap | kWhileSubscribed;
-constexpr uint32_t kPublishes = kPubsub | kLoading | kStale | kFast | kMayReplicate;
-constexpr uint32_t kInspects = kPubsub | kLoading | kStale;
+constexpr Flags kListens = kPubsub | kNoScript | kLoading | kStale | kCheap | kWhileSubscribed;
+constexpr Flags kPublishes = kPubsub | kLoading | kStale | kFast | kMayReplicate;
+constexpr Flags kInspects = kPubsub | kLoading | kStale;
 
 constexpr CommandSpec kPubsubSubcommands[] = {
     Spec("channels", Channels<Kind::kChannel>, -2, kInspects, kNoKeys,

@@ -178,7 +178,7 @@ void ReplConf(Context& ctx) {
   ctx.reply.Ok();
 }
 
-constexpr uint32_t kReplicates = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti;
+constexpr Flags kReplicates = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti;
 
 constexpr CommandSpec kSyncCommands[] = {
     Spec("psync", Psync, -3, kReplicates, kNoKeys,

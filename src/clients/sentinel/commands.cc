@@ -223,7 +223,7 @@ void SentinelOnDataPort(Context& ctx) {
                  /*port_offset=*/0, ctx.reply);
 }
 
-constexpr uint32_t kFlags = kLoading | kStale | kSentinel;
+constexpr commands::Flags kFlags = kLoading | kStale | kSentinel;
 
 constexpr CommandSpec kSentinelSubcommands[] = {
     Spec("ckquorum", SentinelOnDataPort, 3, kFlags, kNoKeys,

@@ -12,10 +12,10 @@
 #include "commands/core/args.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/spec.h"
-#include "request/admission.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
-#include "request/thread_state.h"
+#include "engine/engine.h"
+#include "engine/internal_write.h"
+#include "engine/thread_state.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {
@@ -88,9 +88,9 @@ void DivergenceWatch::Tick() {
   if (mark_failed_ || evidence_due_) persist_task_.Schedule();
   if (command.empty()) return;
   proposing_ = true;
-  request::InternalWrite::Propose(node, scheduler::Priority::kHigh, 0, command,
-                                  [this](const request::WriteResult&) { proposing_ = false; });
-  node.Kick(request::ThreadMayBlock());
+  engine::InternalWrite::Propose(node, scheduler::Priority::kHigh, 0, command,
+                                 [this](const engine::WriteResult&) { proposing_ = false; });
+  node.Kick(engine::ThreadMayBlock());
 }
 
 // Returns the verdict, and marks `store` as diverged if necessary. A sole voter has no peers to
@@ -128,7 +128,7 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   admission_->RefuseWrites(request::Admission::kDisputed, disputed);
   const identity::Condition needs_recovery = {identity::State::kNeedsRecovery,
                                               "this node's data differ from those of its cluster"};
-  own_.gate->Set(request::ClientGate::kDivergence,
+  own_.gate->Set(engine::ClientGate::kDivergence,
                  diverged ? needs_recovery : identity::Condition());
   repairing_ = diverged && (repairing_ || auto_repair_);
   outcome_ = verdict.outcome;
@@ -242,8 +242,8 @@ Status DivergenceWatch::Repair() {
 Status DivergenceWatch::Accept() {
   if (outcome_ == Outcome::kAgreed) return NoAlarm();
   repairing_ = false;
-  const request::WriteResult restarted =
-      request::ExecuteInternalWrite(own_.node(), 0, {std::string(kCheckRestartCommand)});
+  const engine::WriteResult restarted =
+      engine::ExecuteInternalWrite(own_.node(), 0, {std::string(kCheckRestartCommand)});
   if (!restarted.ok()) {
     return {StatusCode::kBusy,
             "cannot restart the checksum: " + std::string(restarted.status().message())};

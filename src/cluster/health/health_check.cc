@@ -10,8 +10,8 @@
 
 #include "cluster/membership/impl.h"
 #include "commands/scripting/lua/watch.h"
-#include "request/admission.h"
-#include "request/engine.h"
+#include "engine/engine.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {

@@ -12,7 +12,7 @@
 #include "clients/peers/peer_calls.h"
 #include "raft/core/quorum.h"
 #include "raft/node/node.h"
-#include "request/admission.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {

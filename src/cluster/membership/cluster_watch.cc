@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "cluster/health/health_check.h"
 #include "commands/core/command.h"
-#include "request/admission.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {
@@ -59,7 +59,7 @@ void ClusterWatch::Tick() {
 
 void ClusterWatch::RefuseAsShard() const {
   own_.gate->Set(
-      request::ClientGate::kShard,
+      engine::ClientGate::kShard,
       {identity::State::kWaiting, "this node is part of a shard, but lacks cluster-enabled yes"});
 }
 
@@ -138,7 +138,7 @@ void ClusterWatch::UpdateGate() {
   raft::Node& node = own_.node();
   const identity::Condition stuck = {identity::State::kWaiting,
                                      "this node is stuck at a record; see RAFT.STATUS"};
-  own_.gate->Set(request::ClientGate::kPoison,
+  own_.gate->Set(engine::ClientGate::kPoison,
                  node.poison().holds() ? stuck : identity::Condition());
   if (!own_.gate->fenced()) return;
   dispatcher_->Unpause();

@@ -18,7 +18,7 @@
 #include "cluster/membership/identity_service.h"
 #include "cluster/membership/local_node.h"
 #include "cluster/membership/roster.h"
-#include "request/dispatcher.h"
+#include "request/batch/dispatcher.h"
 
 namespace kiwi::request {
 class Admission;
@@ -31,7 +31,7 @@ namespace kiwi::membership {
 
 class HealthCheck;
 
-// Decides whether this node accepts or refuses clients (request::ClientGate), announces new
+// Decides whether this node accepts or refuses clients (engine::ClientGate), announces new
 // leaders, disconnects clients that believe in an outdated role, carries out REPLICAOF NO ONE, and
 // enforces min-replicas-to-write. If this node leads a shard that it cannot serve, also transfers
 // the leadership.

@@ -24,9 +24,9 @@
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "engine/bans.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
-#include "request/bans.h"
 
 namespace kiwi::commands {
 namespace {
@@ -482,7 +482,7 @@ void ReplicaOf(Context& ctx) {
   });
 }
 
-constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
+constexpr Flags kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
 
 constexpr CommandSpec kReplicationCommands[] = {
     Spec("role", Role, 1, kNoScript | kLoading | kStale | kFast, kNoKeys,

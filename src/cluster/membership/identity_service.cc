@@ -26,13 +26,13 @@
 #include "cluster/membership/impl.h"
 #include "cluster/membership/remote_nodes.h"
 #include "commands/acl/file.h"
+#include "engine/engine.h"
 #include "keyspace/keyspace.h"
 #include "net/resolver.h"
 #include "raft/identity/admission.h"
 #include "raft/identity/cache.h"
 #include "raft/identity/sole_voter.h"
-#include "request/admission.h"
-#include "request/engine.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {
@@ -284,7 +284,7 @@ void IdentityService::UpdateGate(const NodeView& self) {
     now = {now.state, self.damage.empty() ? job_note_ : job_note_ + "; " + self.damage};
   if (restarting_ && now.state != State::kFenced)
     now = {State::kWaiting, "this node restarts as a member"};
-  local_.gate->Set(request::ClientGate::kIdentity, now);
+  local_.gate->Set(engine::ClientGate::kIdentity, now);
   const bool same_kind = now.state == logged_.state && now.advice == logged_.advice;
   if (now == logged_ || (same_kind && now_ns - logged_ns_ < kConditionLogNs)) return;
   logged_ = now;

@@ -1,6 +1,6 @@
 #include "cluster/membership/local_node.h"
 
-#include "request/engine.h"
+#include "engine/engine.h"
 
 namespace kiwi::membership {
 

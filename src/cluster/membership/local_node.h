@@ -9,10 +9,10 @@
 namespace kiwi::acl {
 class ConfiguredUsers;
 }
-namespace kiwi::request {
+namespace kiwi::engine {
 class ClientGate;
 class Engine;
-}  // namespace kiwi::request
+}  // namespace kiwi::engine
 namespace kiwi::raft {
 class Node;
 }
@@ -21,9 +21,9 @@ namespace kiwi::membership {
 
 // Pointers to the server's components, which outlive every object that holds this struct.
 struct LocalNode {
-  request::Engine* engine = nullptr;
+  engine::Engine* engine = nullptr;
   Cluster* cluster = nullptr;  // null without a raft.port
-  request::ClientGate* gate = nullptr;
+  engine::ClientGate* gate = nullptr;
   Clock* clock = nullptr;
   const acl::ConfiguredUsers* configured_users = nullptr;
 

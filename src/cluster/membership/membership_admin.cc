@@ -4,9 +4,9 @@
 
 #include "base/log.h"
 #include "cluster/membership/impl.h"
+#include "engine/engine.h"
 #include "raft/core/quorum.h"
-#include "request/admission.h"
-#include "request/engine.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {

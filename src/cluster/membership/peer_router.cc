@@ -7,8 +7,8 @@
 #include "base/log_hosts.h"
 #include "cluster/membership/impl.h"
 #include "datadir/log_summary.h"
+#include "engine/thread_state.h"
 #include "raft/node/node.h"
-#include "request/thread_state.h"
 
 namespace kiwi::membership {
 namespace {
@@ -110,7 +110,7 @@ void PeerRouter::OnMessage(raft::Message&& message) {
   if (!message.entries.empty() && parts_.node->backlogged()) return;
   parts_.node->driver().Step(std::move(message));
   // The data loop is a net loop, which calls Node::Kick at the end of each iteration.
-  if (request::CurrentLoop() == nullptr) parts_.node->driver().ProcessSteps();
+  if (engine::CurrentLoop() == nullptr) parts_.node->driver().ProcessSteps();
 }
 
 void PeerRouter::OnDataUp(raft::NodeId /*peer*/) { parts_.node->proposer().Unblock(); }

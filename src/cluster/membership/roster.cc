@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "cluster/shards/core/generation.h"
 #include "raft/core/quorum.h"
-#include "request/admission.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::membership {
 namespace {

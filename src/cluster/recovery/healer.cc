@@ -10,10 +10,10 @@
 #include "base/random.h"
 #include "cluster/recovery/plan.h"
 #include "cluster/recovery/survey.h"
+#include "engine/engine.h"
 #include "raft/identity/cache.h"
 #include "raft/transport/transport.h"
-#include "request/admission.h"
-#include "request/engine.h"
+#include "request/stages/admission.h"
 
 namespace kiwi::recovery {
 namespace {

@@ -12,8 +12,8 @@
 #include "cluster/recovery/plan.h"
 #include "datadir/data_dir.h"
 #include "datadir/small_file.h"
+#include "engine/engine.h"
 #include "raft/transport/transport.h"
-#include "request/engine.h"
 #include "storage/crypt/sealed_files.h"
 
 namespace kiwi::recovery {

@@ -13,10 +13,10 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "commands/shared_state.h"
+#include "engine/engine.h"
+#include "engine/internal_write.h"
+#include "engine/thread_state.h"
 #include "keyspace/slot_states.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
-#include "request/thread_state.h"
 
 namespace kiwi::membership {
 namespace {
@@ -46,7 +46,7 @@ void RecordFeatureLevel(raft::Node& node) {
   });
 }
 
-bool IsOnlyMember(request::Engine& engine) {
+bool IsOnlyMember(engine::Engine& engine) {
   const raft::NodeStatus status = engine.node().GetStatus();
   return engine.disk().identity().fenced_by == 0 &&
          status.membership.voters == std::vector<raft::NodeId>{status.id} &&
@@ -55,7 +55,7 @@ bool IsOnlyMember(request::Engine& engine) {
 
 // Atomically changes the settings that the CONFIG SET in progress names, through the log. Blocks
 // until the change is applied.
-Status ChangeSettings(request::Engine& engine, const config::Config& changed) {
+Status ChangeSettings(engine::Engine& engine, const config::Config& changed) {
   // Write the values to the log even if they look unchanged: this node's copy may be out of date,
   // or other shards may lack them.
   const KeyspaceOptions wanted = changed.Read(keyspace::SettingRows);
@@ -64,11 +64,11 @@ Status ChangeSettings(request::Engine& engine, const config::Config& changed) {
     if (!changed.IsBeingSet(setting.name)) continue;
     args.insert(args.end(), {std::string(setting.name), std::to_string(wanted.*setting.value)});
   }
-  return request::ExecuteInternalChange(engine.node(), args);
+  return engine::ExecuteInternalChange(engine.node(), args);
 }
 
 Status CheckOutsideTransaction() {
-  if (!request::HoldsStripes()) return {};
+  if (!engine::HoldsStripes()) return {};
   return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
 }
 
@@ -209,7 +209,7 @@ std::vector<std::string> SettingsWriteOf(const commands::Command& command, comma
   return write;
 }
 
-ClusterConfig::ClusterConfig(request::Engine* engine, SettingsExchange* exchange,
+ClusterConfig::ClusterConfig(engine::Engine* engine, SettingsExchange* exchange,
                              config::Config* config, acl::AclUsers* users,
                              acl::ConfiguredUsers* configured_users)
     : engine_(*engine),
@@ -234,8 +234,8 @@ void ClusterConfig::Bind() {
       [this](const std::string& password) { return configured_users_.IsPasswordInForce(password); },
       [this](const config::Config&) -> Status {
         KIWI_RETURN_IF_ERROR(CheckOutsideTransaction());
-        KIWI_RETURN_IF_ERROR(request::ExecuteInternalChange(
-            engine_.node(), configured_users_.MakePasswordCommand()));
+        KIWI_RETURN_IF_ERROR(
+            engine::ExecuteInternalChange(engine_.node(), configured_users_.MakePasswordCommand()));
         users_.ReleaseDefault();
         return {};
       });
@@ -268,7 +268,7 @@ Status ClusterConfig::PresumeNewestUsers() {
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Metadata::Encode(engine_.keyspace().metadata().Freeze())));
   bool sharded = newest.Find(commands::kShardItem) != nullptr;
-  const Status read = request::ApplyUserChanges(engine_.disk(), newest, &sharded);
+  const Status read = engine::ApplyUserChanges(engine_.disk(), newest, &sharded);
   if (!read.ok())
     KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   commands::ApplyUserChange(FirstUsersCommand(), newest);
@@ -332,7 +332,7 @@ std::vector<std::vector<std::string>> ClusterConfig::PlanOwnUsers(
 void ClusterConfig::ApplyUsers() {
   Status changed;
   for (const auto& write : PlanOwnUsers(engine_.keyspace().metadata())) {
-    if (changed.ok()) changed = request::ExecuteInternalChange(engine_.node(), write);
+    if (changed.ok()) changed = engine::ExecuteInternalChange(engine_.node(), write);
   }
   users_.NoteCaughtUp();
   if (!changed.ok()) {
@@ -392,16 +392,16 @@ void ClusterConfig::ReportUsers() {
 
 void ClusterConfig::ProposeFirstUsers() {
   step_ = Step::kWait;
-  request::InternalWrite::Propose(
+  engine::InternalWrite::Propose(
       engine_.node(), scheduler::Priority::kHigh, 0, FirstUsersCommand(),
-      [this](const request::WriteResult& reply) {
+      [this](const engine::WriteResult& reply) {
         if (!reply.ok()) {
           KIWI_LOG(kWarn, "cannot store the users of the new cluster, trying again error=\"{}\"",
                    reply.status().message());
         }
         step_ = Step::kAsk;
       });
-  engine_.node().Kick(request::ThreadMayBlock());
+  engine_.node().Kick(engine::ThreadMayBlock());
 }
 
 acl::AclUserTable ClusterConfig::UsersOfFiles(acl::AclUserTable users) const {
@@ -579,7 +579,7 @@ void ClusterConfig::ApplySettings() {
     const std::optional<SettingsChange> change = PlanChange(*view);
     if (!change) return;
     const auto execute = [this](const std::vector<std::string>& args) {
-      return request::ExecuteInternalWrite(engine_.node(), 0, args).status();
+      return engine::ExecuteInternalWrite(engine_.node(), 0, args).status();
     };
     if (!change->write.empty() && !NoteWriteResult(execute(change->write))) return;
     if (!execute(change->record).ok()) return;
@@ -623,16 +623,16 @@ void ClusterConfig::ProposeChange(SettingsChange change) {
       KIWI_LOG(kInfo, "all voters have a new definition of an ACL user user={}", change.record[i]);
   }
   const auto propose = [this](const std::vector<std::string>& args,
-                              request::InternalWrite::Done done) {
-    request::InternalWrite::Propose(engine_.node(), scheduler::Priority::kHigh, 0, args,
-                                    std::move(done));
+                              engine::InternalWrite::Done done) {
+    engine::InternalWrite::Propose(engine_.node(), scheduler::Priority::kHigh, 0, args,
+                                   std::move(done));
     engine_.node().WakeLog();
   };
   const auto record = [this, propose, args = std::move(change.record)] {
-    propose(args, [this](const request::WriteResult&) { step_ = Step::kDone; });
+    propose(args, [this](const engine::WriteResult&) { step_ = Step::kDone; });
   };
   if (change.write.empty()) return record();
-  propose(change.write, [this, record](const request::WriteResult& result) {
+  propose(change.write, [this, record](const engine::WriteResult& result) {
     if (NoteWriteResult(result.status())) return record();
     step_ = Step::kDone;
   });

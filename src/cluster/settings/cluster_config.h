@@ -42,7 +42,7 @@
 #include "raft/core/types.h"
 #include "raft/node/read_queue.h"
 
-namespace kiwi::request {
+namespace kiwi::engine {
 class Engine;
 }
 
@@ -52,7 +52,7 @@ namespace kiwi::membership {
 class ClusterConfig final : private raft::ReadWaiter {
  public:
   // The pointers must outlive the object. `exchange` is null if the node has no raft.port.
-  ClusterConfig(request::Engine* engine, SettingsExchange* exchange, config::Config* config,
+  ClusterConfig(engine::Engine* engine, SettingsExchange* exchange, config::Config* config,
                 acl::AclUsers* users, acl::ConfiguredUsers* configured_users);
 
   // Connects the CONFIG command to the replicated settings and ACL users, so that it shows the
@@ -128,7 +128,7 @@ class ClusterConfig final : private raft::ReadWaiter {
   bool NoteWriteResult(const Status& status);
   std::string Describe(const SettingsView& view) const;
 
-  request::Engine& engine_;
+  engine::Engine& engine_;
   SettingsExchange* const exchange_;
   config::Config& config_;
   acl::AclUsers& users_;

@@ -29,7 +29,7 @@
 #include "commands/core/spec.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/slot_states.h"
-#include "request/stats.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::commands {
 namespace {
@@ -676,7 +676,7 @@ void Asking(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Ok();
 }
 
-constexpr uint32_t kChange = kAdmin | kStale | kNoAsyncLoading;
+constexpr Flags kChange = kAdmin | kStale | kNoAsyncLoading;
 constexpr std::string_view kVaries = "nondeterministic_output";
 constexpr std::string_view kPerNode = "O(N) where N is the number of nodes";
 

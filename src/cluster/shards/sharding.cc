@@ -19,7 +19,7 @@
 #include "commands/shared_state.h"
 #include "config/config.h"
 #include "datadir/options.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 #include "request/request_path.h"
 #include "storage/fs/filesystem.h"
 
@@ -106,7 +106,7 @@ Sharding::Sharding(const membership::LocalNode& node, commands::ServerView* serv
            .on_condition =
                [this](const identity::Condition& condition) {
                  serving_ = condition.state == identity::State::kServing;
-                 node_.gate->Set(request::ClientGate::kShard, condition);
+                 node_.gate->Set(engine::ClientGate::kShard, condition);
                },
            // Ignore errors: the next call of on_sharded retries the threads that failed to start.
            .on_sharded = [this] { (void)StartServices(); }}) {

@@ -369,8 +369,8 @@ void AclShowLog(Context& ctx) {
   }
 }
 
-constexpr uint32_t kOpen = kNoScript | kLoading | kStale;
-constexpr uint32_t kAdminOnly = kOpen | kAdmin;
+constexpr Flags kOpen = kNoScript | kLoading | kStale;
+constexpr Flags kAdminOnly = kOpen | kAdmin;
 
 constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
 

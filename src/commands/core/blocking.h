@@ -1,6 +1,7 @@
 // Describes how a command such as BLPOP waits. The handler itself never waits: if it finds nothing,
 // it replies with null, as it does inside MULTI. The request path does the waiting
-// (request/blocking.h), and uses the callbacks below to decide when to run the handler again.
+// (request/stages/blocking.h), and uses the callbacks below to decide when to run the handler
+// again.
 #pragma once
 
 #include <cstddef>

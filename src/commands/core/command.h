@@ -8,7 +8,7 @@
 //   neither      The command touches no key, and its handler runs at once.
 //   kAllStripes  The whole keyspace is locked (KEYS, FLUSHALL, DBSIZE).
 //   kFast        Each argument costs O(1) or O(log n), so a net loop may run a call with few
-//                arguments. Other calls go to a worker.
+//                arguments (engine/loop_role.h). Other calls go to a worker.
 #pragma once
 
 #include <cstdint>
@@ -27,50 +27,52 @@ class AclPermissions;
 
 namespace kiwi::commands {
 
-enum Flag : uint32_t {
-  kWrite = 1u << 0,
-  kReadOnly = 1u << 1,
-  kDenyOom = 1u << 2,
-  kAdmin = 1u << 3,
-  kPubsub = 1u << 4,
-  kNoScript = 1u << 5,
-  kBlocking = 1u << 6,
-  kLoading = 1u << 7,
-  kStale = 1u << 8,
-  kSkipMonitor = 1u << 9,
-  kSkipSlowlog = 1u << 10,
-  kAsking = 1u << 11,
-  kFast = 1u << 12,
-  kNoAuth = 1u << 13,
-  kMayReplicate = 1u << 14,
-  kSentinel = 1u << 15,
-  kNoMandatoryKeys = 1u << 16,
-  kProtected = 1u << 17,
-  kNoAsyncLoading = 1u << 18,
-  kNoMulti = 1u << 19,
-  kAllowBusy = 1u << 20,
-  kMovableKeys = 1u << 21,
+using Flags = uint64_t;  // A set of Flag values.
+enum Flag : Flags {
+  kWrite = Flags{1} << 0,
+  kReadOnly = Flags{1} << 1,
+  kDenyOom = Flags{1} << 2,
+  kAdmin = Flags{1} << 3,
+  kPubsub = Flags{1} << 4,
+  kNoScript = Flags{1} << 5,
+  kBlocking = Flags{1} << 6,
+  kLoading = Flags{1} << 7,
+  kStale = Flags{1} << 8,
+  kSkipMonitor = Flags{1} << 9,
+  kSkipSlowlog = Flags{1} << 10,
+  kAsking = Flags{1} << 11,
+  kFast = Flags{1} << 12,
+  kNoAuth = Flags{1} << 13,
+  kMayReplicate = Flags{1} << 14,
+  kSentinel = Flags{1} << 15,
+  kNoMandatoryKeys = Flags{1} << 16,
+  kProtected = Flags{1} << 17,
+  kNoAsyncLoading = Flags{1} << 18,
+  kNoMulti = Flags{1} << 19,
+  kAllowBusy = Flags{1} << 20,
+  kMovableKeys = Flags{1} << 21,
   // The remaining flags are Kiwi's own, and COMMAND does not show them.
   //
   // kLogged marks a command that goes through the log although Redis does not flag it as a write,
   // such as SCRIPT LOAD. CommandTable::Find returns such a command with kWrite added.
-  kLogged = 1u << 22,
+  kLogged = Flags{1} << 22,
   // Runs a script: first as a read, and again through the log if the script tries to write
   // (scripting/script_call.h).
-  kScript = 1u << 23,
-  kAllStripes = 1u << 24,
+  kScript = Flags{1} << 23,
+  kAllStripes = Flags{1} << 24,
   // The session runs the command itself: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
-  kTransaction = 1u << 25,
-  kInternal = 1u << 26,  // Proposed by the server itself, and unknown to clients.
+  kTransaction = Flags{1} << 25,
+  kInternal = Flags{1} << 26,  // Proposed by the server itself, and unknown to clients.
   // The command is a write only if an option names a destination key (SORT STORE). Otherwise it
   // runs as a read.
-  kWritesIfStored = 1u << 27,
+  kWritesIfStored = Flags{1} << 27,
   // Cheap enough for a net loop although Redis does not flag it as fast, such as SET.
-  kCheap = 1u << 28,
+  kCheap = Flags{1} << 28,
   // Reads the keyspace at a linearizable point, although Redis does not flag it as a read.
-  kReadsKeyspace = 1u << 30,
-  kAwaitsReplicas = 1u << 29,   // Waits for other nodes without blocking a thread: WAIT, WAITAOF.
-  kWhileSubscribed = 1u << 31,  // Allowed for a RESP2 client that has subscriptions.
+  kReadsKeyspace = Flags{1} << 30,
+  kAwaitsReplicas =
+      Flags{1} << 29,  // Waits for other nodes without blocking a thread: WAIT, WAITAOF.
+  kWhileSubscribed = Flags{1} << 31,  // Allowed for a RESP2 client that has subscriptions.
 };
 
 enum class Group : uint8_t {
@@ -386,7 +388,7 @@ struct CommandTraits {
   // Set for a fast kNoScript command that neither affects nor depends on the connection's earlier
   // requests. It does not wait for their commit, so the writes around it share one log entry.
   bool keeps_pass = false;
-  // True if operators need the command during quorum loss (see request/admission.cc).
+  // True if operators need the command during quorum loss (see request/stages/authorizer.h).
   bool for_recovery = false;
   Determinism determinism = Determinism::kIfOnKeys;
   // A call with more arguments than this is not treated as fast, whatever the flags say. An example
@@ -436,7 +438,7 @@ struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
   std::string_view name;      // Lower case. For CLIENT GETNAME, just "getname".
   Handler handler = nullptr;  // Null for most containers, and for commands that the session runs.
   int arity = 1;              // Includes the name. -n means at least n arguments.
-  uint32_t flags = 0;
+  Flags flags = 0;
 };
 
 // Returns the ACL categories listed in the spec, plus those that its flags imply in Redis.
@@ -456,7 +458,7 @@ struct Command {
   int id = 0;             // A dense index for per-command counters. Stable only within a process.
   std::vector<Command> subcommands;
 
-  bool Is(uint32_t flag) const { return (spec->flags & flag) != 0; }
+  bool Is(Flags any) const { return (spec->flags & any) != 0; }
   bool Is(Special special) const { return spec->special == special; }
 };
 

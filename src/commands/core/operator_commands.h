@@ -17,9 +17,9 @@ namespace kiwi::commands {
 // Flags for operator commands that may block, and therefore run on worker threads. These commands
 // are refused while the node is loading its data, but allowed while the data is stale, as it is on
 // a removed node.
-inline constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
+inline constexpr Flags kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 // Flags of operator commands that answer from memory without waiting.
-inline constexpr uint32_t kAtOnce = kLoading | kStale | kNoScript;
+inline constexpr Flags kAtOnce = kLoading | kStale | kNoScript;
 
 inline constexpr std::string_view kReplicated = "Waits until the change is replicated";
 

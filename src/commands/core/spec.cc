@@ -48,7 +48,7 @@ void ReplySubcommandError(Context& ctx, std::string_view command) {
 
 namespace {
 
-using Named = std::pair<uint32_t, std::string_view>;
+using Named = std::pair<uint64_t, std::string_view>;
 
 constexpr Named kFlagNames[] = {
     {kWrite, "write"},
@@ -113,7 +113,7 @@ constexpr Named kCategoryNames[] = {
     {kCatSearch, "search"},
 };
 
-std::vector<std::string_view> NamesOf(uint32_t bits, std::span<const Named> names) {
+std::vector<std::string_view> NamesOf(uint64_t bits, std::span<const Named> names) {
   std::vector<std::string_view> result;
   for (const auto& [bit, name] : names) {
     if (bits & bit) result.push_back(name);

@@ -30,7 +30,7 @@ struct Family {
 // CommandTable::Get.
 void SetFamilySource(std::vector<Family> (*all_families)());
 
-constexpr CommandSpec Spec(std::string_view name, Handler handler, int arity, uint32_t flags,
+constexpr CommandSpec Spec(std::string_view name, Handler handler, int arity, Flags flags,
                            const KeyArgs& keys, const CommandDocs& docs,
                            const CommandTraits& traits = {}) {
   return {keys, docs, traits, name, handler, arity, flags};

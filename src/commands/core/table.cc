@@ -133,7 +133,7 @@ struct CommandTable::Impl {
   const CommandSpec* Resolve(const CommandSpec& row, Group inherited);
   void Number(Command& command);
   void Insert(uint16_t id);
-  void AddVariant(const Command& command, uint32_t removed, uint32_t added);
+  void AddVariant(const Command& command, Flags removed, Flags added);
   uint64_t Slot(const PackedName& name, uint16_t parent) const {
     uint64_t hash = (name[0] ^ parent) * 0x9e3779b97f4a7c15ULL;
     hash ^= (name[1] ^ (name[2] >> 7) ^ (hash >> 29)) * 0xbf58476d1ce4e5b9ULL;
@@ -194,7 +194,7 @@ void CommandTable::Impl::Number(Command& command) {
   KIWI_CHECK(by_id.size() < kEmpty, "too many commands");
 }
 
-void CommandTable::Impl::AddVariant(const Command& command, uint32_t removed, uint32_t added) {
+void CommandTable::Impl::AddVariant(const Command& command, Flags removed, Flags added) {
   CommandSpec& spec = specs.emplace_back(*command.spec);
   spec.flags = (spec.flags & ~removed) | added;
   Command& variant = variants.emplace_back(command);

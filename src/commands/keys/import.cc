@@ -84,7 +84,7 @@ uint64_t GrowthOfImportAppend(Args args, const keyspace::Db*) {
   return GrowthOfPayload(args.first(3), args[3]);
 }
 
-constexpr uint32_t kImportFlags = kAdmin | kNoScript | kNoMulti;
+constexpr Flags kImportFlags = kAdmin | kNoScript | kNoMulti;
 
 constexpr CommandSpec kImportSubcommands[] = {
     Spec("append", ImportAppend, 4, kImportFlags | kWrite | kDenyOom,

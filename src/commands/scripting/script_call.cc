@@ -442,8 +442,8 @@ constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, 
 
 // kCheap lets a net loop try the script with a small budget (kQuickScriptWork). A longer script
 // reruns on a worker.
-constexpr uint32_t kScriptFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys |
-                                  kMovableKeys | kScript | kAllStripes | kCheap;
+constexpr Flags kScriptFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
+                               kScript | kAllStripes | kCheap;
 
 constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
 constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";

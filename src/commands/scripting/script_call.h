@@ -1,10 +1,11 @@
 // EVAL, EVALSHA, FCALL and their read-only variants.
 //
 // Kiwi commits a write before it executes it, but cannot know in advance whether a script will
-// write. So a call first runs as a read on the node that received it (request/script_runner.h),
-// unless the script is already expected to write. If the script reaches a command that writes, that
-// run is abandoned and the call goes into the log as kLoggedScript. Every node then runs it from
-// the start. Abandoning is safe because the run has not changed any data yet.
+// write. So a call first runs as a read on the node that received it
+// (request/stages/script_runner.h), unless the script is already expected to write. If the script
+// reaches a command that writes, that run is abandoned and the call goes into the log as
+// kLoggedScript. Every node then runs it from the start. Abandoning is safe because the run has not
+// changed any data yet.
 //
 // All nodes must get the same result. The sandbox is deterministic (lua/README.md), the time and
 // the random seed come from the log entry, and the record carries every other input that could

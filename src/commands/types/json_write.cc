@@ -587,9 +587,9 @@ uint64_t GrowthOfJsonMset(Args args, const keyspace::Db* db) {
 // effects::State itself, so that a slot migration may still repeat the command.
 void SendDocuments(const AppliedCommand& done, EffectWriter& out) { effects::State(done, out); }
 
-constexpr CommandSpec JsonWriteSpec(std::string_view name, Handler handler, int arity,
-                                    uint32_t flags, std::string_view syntax,
-                                    std::string_view summary, CommandTraits traits,
+constexpr CommandSpec JsonWriteSpec(std::string_view name, Handler handler, int arity, Flags flags,
+                                    std::string_view syntax, std::string_view summary,
+                                    CommandTraits traits,
                                     const KeyArgs& keys = kReadsAndUpdatesKey) {
   if (traits.events.event_class == 0) traits.events = {'d', name};
   traits.effect = SendDocuments;

@@ -583,7 +583,7 @@ void EffectOfIncrbyfloat(const AppliedCommand& done, EffectWriter& out) {
   out.Add({"set", done.key(), StringBytes(*done.object(), scratch), "KEEPTTL"});
 }
 
-constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
+constexpr Flags kFlags = kWrite | kDenyOom | kFast;
 constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 // --- INCREX ---

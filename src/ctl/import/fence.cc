@@ -14,7 +14,7 @@
 #include "base/runtime/runtime.h"
 #include "base/runtime/service.h"
 #include "ctl/import/source.h"
-#include "request/errors.h"
+#include "engine/errors.h"
 
 namespace kiwi::ctl {
 
@@ -336,7 +336,7 @@ class SourceFence::Guard {
     KIWI_ASSIGN_OR_RETURN(Value reply, server_.Ask(0, command));
     // A Kiwi node passes CLIENT PAUSE on, and reports members that do not answer. That is no
     // failure here, because each member has a guard of its own.
-    if (!reply.error || reply.text.starts_with(request::kIncompleteCode)) return reply;
+    if (!reply.error || reply.text.starts_with(engine::kIncompleteCode)) return reply;
     return Status(StatusCode::kInvalidArgument,
                   address_.address.ToString() + " refuses " + command[0] +
                       (command.size() > 1 ? " " + command[1] : "") + ": " + reply.text);

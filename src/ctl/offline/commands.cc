@@ -35,15 +35,15 @@
 #include "ctl/output.h"
 #include "datadir/apply_mark.h"
 #include "datadir/identity.h"
+#include "engine/applier.h"
+#include "engine/bans.h"
+#include "engine/old_records.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/scripts.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/storage.h"
 #include "raft/identity/view.h"
 #include "raft/node/entry_codec.h"
-#include "request/applier.h"
-#include "request/bans.h"
-#include "request/old_records.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -90,7 +90,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
   std::string translated;
-  in = request::TranslateForInspection(in, envelope.feature_level, &translated);
+  in = engine::TranslateForInspection(in, envelope.feature_level, &translated);
   LoggedCommand command;
   command.position.index = entry.index;
   command.term = entry.term;
@@ -640,7 +640,7 @@ class Rebuild {
   raft::SnapshotMeta meta_;  // The last entry that was applied to the keyspace.
   keyspace::Keyspace keyspace_;
   keyspace::Checkpointer checkpointer_;
-  request::Applier applier_;
+  engine::Applier applier_;
   std::string left_out_;  // A line for each dropped key.
 };
 

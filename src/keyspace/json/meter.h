@@ -27,7 +27,7 @@ class Meter {
   // No limit lets one operation hold more memory than this.
   static constexpr int64_t kBytesMax = int64_t{1} << 30;
   // All grants together add at most this work. Even at 25 ns a unit, that stays within the five
-  // seconds that the applier's watchdog allows beyond apply-work-limit (request/engine.cc).
+  // seconds that the applier's watchdog allows beyond apply-work-limit (engine/engine.cc).
   static constexpr int64_t kGrantedWorkMax = 150'000'000;
 
   Meter(int64_t work, int64_t bytes) : work_max_(work), bytes_left_(std::min(bytes, kBytesMax)) {}

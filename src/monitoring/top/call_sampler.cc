@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "base/random.h"
-#include "request/session_state.h"
+#include "request/batch/session_state.h"
 
 namespace kiwi::monitoring {
 namespace {

@@ -11,7 +11,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "monitoring/top/report.h"
-#include "request/command_recorder.h"
+#include "request/stages/command_recorder.h"
 
 namespace kiwi::monitoring {
 

@@ -174,7 +174,7 @@ void HotKeysGet(Context& ctx) {
 }
 
 // These commands wait for the other members.
-constexpr uint32_t kHotKeysFlags = kAdmin | kNoScript | kNoMulti;
+constexpr Flags kHotKeysFlags = kAdmin | kNoScript | kNoMulti;
 
 constexpr CommandSpec kHotKeysSubcommands[] = {
     Spec("get", HotKeysGet, 2, kHotKeysFlags, kNoKeys,

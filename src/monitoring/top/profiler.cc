@@ -7,7 +7,7 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "cluster/shards/node/store.h"
-#include "request/engine.h"
+#include "engine/engine.h"
 
 namespace kiwi::monitoring {
 namespace {

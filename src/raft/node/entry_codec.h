@@ -86,7 +86,7 @@ inline constexpr uint8_t kWaiterBit = 0x80;
 using ArgSpan = std::span<const std::string_view>;
 
 // The client behind a blocking pop. It has no effect on the state: the nodes use it to take turns
-// (request/blocking.h).
+// (request/stages/blocking.h).
 struct Waiter {
   uint64_t id = 0;          // The client's id; 0 for any other command.
   uint64_t timeout_ms = 0;  // How much longer it waits; 0: forever.
@@ -102,7 +102,7 @@ struct WatchedKey {
   uint64_t db = 0;
   bool existed = false;  // At the time of WATCH.
   std::string_view key;
-  // Replaces Watches::since in a translated record (request/old_records.h). Never in the log.
+  // Replaces Watches::since in a translated record (engine/old_records.h). Never in the log.
   uint64_t since = 0;
 };
 

@@ -12,14 +12,15 @@
 #include "base/hash.h"
 #include "base/memory_account.h"
 #include "base/thresholds.h"
+#include "engine/command_kind.h"
+#include "engine/loop_role.h"
+#include "engine/once.h"
+#include "engine/thread_state.h"
 #include "keyspace/event_rules.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
-#include "request/batch.h"
-#include "request/command_kind.h"
+#include "request/batch/batch.h"
 #include "request/memory/write_estimate.h"
-#include "request/once.h"
-#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -126,7 +127,7 @@ EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace) {
 
 keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
   return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly,
-          ThreadMayBlock()};
+          engine::ThreadMayBlock()};
 }
 
 }  // namespace
@@ -188,7 +189,7 @@ bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
   const Outcome outcome = Evict(0, owed, on_reply);
   mu_.Unlock();
   // A net loop skips busy stripes, so it may have missed evictable keys.
-  if (ThreadMayBlock() == MayBlock::kYes && IsHopeless(outcome, 0, changes))
+  if (engine::ThreadMayBlock() == MayBlock::kYes && IsHopeless(outcome, 0, changes))
     node_->proposer().RefuseHeld();
   return outcome.bytes < owed;
 }
@@ -307,7 +308,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
   budget_->Freeing(bytes);
   for (auto& [db, record] : by_db) {
     auto done = [this, on_reply, hashes = std::move(record.hashes),
-                 freed = record.bytes](const WriteResult& result) {
+                 freed = record.bytes](const engine::WriteResult& result) {
       {
         MutexLock lock(chosen_mu_);
         for (const uint64_t hash : hashes) chosen_.erase(hash);
@@ -316,8 +317,8 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
       if (on_reply) on_reply(result);
     };
-    InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, std::move(record.args),
-                                  record.bytes, std::move(done));
+    engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db,
+                                          std::move(record.args), record.bytes, std::move(done));
   }
   return bytes;
 }
@@ -492,13 +493,14 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
     return {.wait = Step::kAwaitRead};
   if (growth.depends_on_keys) {
     const Args args = batch.ArgsOf(request);
-    if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args)))
+    if (engine::CurrentLoop() != nullptr &&
+        (request.is_exec() || !engine::IsFast(*request.command, args)))
       return {.wait = Step::kMoveToWorker};
     const keyspace::StripeLock lock(*keyspace_,
                                     request.is_exec()
                                         ? batch.session().multi.queue.Stripes()
                                         : commands::CommandTable::Stripes(*request.command, args),
-                                    keyspace::LockMode::kShared, ThreadMayBlock());
+                                    keyspace::LockMode::kShared, engine::ThreadMayBlock());
     if (!lock.held()) return {.wait = Step::kMoveToWorker};
     std::vector<EstimatedWrite> writes;
     ForEachWrite(batch, request, [&writes](const Command& command, Args call, int db) {
@@ -602,7 +604,7 @@ MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Request& request,
                                          const Growth& growth) {
   Release(batch);
   if (!evictor_.enabled() || NeverFits(growth)) return Refuse(batch, request);
-  if (ThreadMayBlock() == MayBlock::kNo) return {.wait = Step::kMoveToWorker};
+  if (engine::ThreadMayBlock() == MayBlock::kNo) return {.wait = Step::kMoveToWorker};
 
   const uint64_t changes = keyspace_->changes();
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));

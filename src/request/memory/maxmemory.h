@@ -27,13 +27,13 @@
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/memory_limit.h"
+#include "engine/internal_write.h"
 #include "keyspace/keyspace.h"
-#include "request/batch.h"
-#include "request/internal_write.h"
+#include "request/batch/batch.h"
+#include "request/batch/stats.h"
 #include "request/memory/database_usage.h"
 #include "request/memory/pressure.h"
 #include "request/memory/write_estimate.h"
-#include "request/stats.h"
 
 namespace kiwi::raft {
 class Node;
@@ -98,7 +98,7 @@ class MemoryBudget {
 // memory counts as free as soon as its removal is proposed.
 class Evictor {
  public:
-  using OnReply = InternalWrite::Done;
+  using OnReply = engine::InternalWrite::Done;
   struct Outcome {
     uint64_t bytes = 0;
     bool exhausted = false;  // More memory is needed, but no evictable key is left.

@@ -14,11 +14,11 @@
 #include "commands/core/once_call.h"
 #include "commands/scripting/headroom.h"
 #include "commands/scripting/script_call.h"
+#include "engine/command_kind.h"
+#include "engine/once.h"
+#include "engine/thread_state.h"
 #include "keyspace/json/path.h"
 #include "keyspace/types/type.h"
-#include "request/command_kind.h"
-#include "request/once.h"
-#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -30,7 +30,7 @@ namespace {
 // An argument is copied into a record and into an entry, and a replay needs a view of it. An upload
 // has only a few pieces in flight.
 uint64_t LoggedBytes(const Command& command, Args args) {
-  const size_t copied_max = TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
+  const size_t copied_max = engine::TakesUploads(command) ? kUploadBytesMin : SIZE_MAX;
   uint64_t bytes = 0;
   for (const std::string_view arg : args)
     bytes += std::min(arg.size(), copied_max) + sizeof(std::string_view);
@@ -191,7 +191,7 @@ bool WriteEstimate::AddPeak(const Command& command, Args args, int db_index) {
     if (!expands) return true;
   }
   const keyspace::StripeLock lock(keyspace_, commands::CommandTable::Stripes(command, args),
-                                  keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
+                                  keyspace::LockMode::kSharedBriefly, engine::ThreadMayBlock());
   if (!lock.held()) return false;
   if (db_index >= keyspace_.databases()) return true;
   const keyspace::Db db(keyspace_, db_index, access_);

@@ -21,7 +21,7 @@
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/metadata.h"
-#include "request/admission.h"
+#include "request/stages/admission.h"
 #include "search/aggregate/execution.h"
 #include "search/language/request.h"
 #include "search/node/catalog.h"

@@ -14,12 +14,12 @@
 #include "base/memory_account.h"
 #include "commands/acl/users.h"
 #include "commands/core/expiry_args.h"
+#include "engine/internal_write.h"
+#include "engine/thread_state.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
-#include "request/internal_write.h"
 #include "request/request_path.h"
-#include "request/thread_state.h"
 #include "search/node/deletion.h"
 #include "search/node/service.h"
 #include "search/shards/messages.h"
@@ -115,7 +115,7 @@ class ShardResponder::Job final : public scheduler::Task, private raft::ReadWait
 };
 
 void ShardResponder::Job::Run() {
-  const request::RunningAt level(request_.priority);
+  const engine::RunningAt level(request_.priority);
   if (cancelled_) return Fail(QueryTimedOut());
   // A withheld reply has passed the following checks when it was made.
   if (std::optional<Withheld> withheld = owner_.TakeWithheld(request_.id))
@@ -213,9 +213,9 @@ void ShardResponder::Job::Delete(const Index& index) {
     return Fail(admitted);
   NoteSlots();
   raft::Node& node = node_;  // The job may be gone once the write is proposed.
-  request::InternalWrite::ProposeForUser(
+  engine::InternalWrite::ProposeForUser(
       node, MakeDeleteDocumentsCommand(index, request_.cursor), request_.actor.user,
-      request_.actor.digest, [this](const request::WriteResult& step) {
+      request_.actor.digest, [this](const engine::WriteResult& step) {
         if (step.ok()) return Succeed({}, step->count);
         const StatusCode code = step.status().code();
         if (code == StatusCode::kInvalidArgument) return Fail(step.status());

@@ -14,8 +14,8 @@
 #include <vector>
 
 #include "backup/backup.h"
+#include "engine/engine.h"
 #include "keyspace/types/string_value.h"
-#include "request/engine.h"
 #include "storage/fs/fault_injection_fs.h"
 #include "storage/kv/backend_files.h"
 #include "testing/start_node.h"
@@ -30,7 +30,7 @@ using Digest = std::array<uint8_t, 20>;
 
 constexpr size_t kChunkBytes = 32 << 10;
 
-Digest DigestOf(request::Engine& engine) {
+Digest DigestOf(engine::Engine& engine) {
   keyspace::StripeSet all;
   all.AddAll();
   const keyspace::StripeLock lock(engine.keyspace(), all, keyspace::LockMode::kShared);
@@ -38,7 +38,7 @@ Digest DigestOf(request::Engine& engine) {
 }
 
 // Writes keys as the applier would, and then a checkpoint at `index`.
-void WriteState(request::Engine& engine, const std::string& prefix, int keys, raft::LogIndex index,
+void WriteState(engine::Engine& engine, const std::string& prefix, int keys, raft::LogIndex index,
                 raft::Term term) {
   keyspace::StripeSet all;
   all.AddAll();
@@ -82,9 +82,9 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     options.node.core.id = 2;
     return options;
   }
-  std::unique_ptr<request::Engine> Open(const std::string& name) {
-    Result<std::unique_ptr<request::Engine>> engine =
-        request::Engine::Open(Options(name), &SystemClock());
+  std::unique_ptr<engine::Engine> Open(const std::string& name) {
+    Result<std::unique_ptr<engine::Engine>> engine =
+        engine::Engine::Open(Options(name), &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }
@@ -96,7 +96,7 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     return sender_->applier().OpenSnapshot(kChunkBytes).value();
   }
   // Records a complete stage in the log, as the node does.
-  static Status Record(request::Engine& engine, const raft::SnapshotStage& stage) {
+  static Status Record(engine::Engine& engine, const raft::SnapshotStage& stage) {
     const raft::HardState hard_state{.term = stage.meta().term, .commit = stage.meta().index};
     raft::LogBatch batch;
     batch.hard_state = &hard_state;
@@ -106,7 +106,7 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
   }
 
   testing::TempDir dir_;
-  std::unique_ptr<request::Engine> sender_;
+  std::unique_ptr<engine::Engine> sender_;
   Digest sent_{};
 };
 
@@ -245,11 +245,10 @@ INSTANTIATE_TEST_SUITE_P(Backends, SnapshotKeeperTest,
 class SnapshotCrash : public SnapshotKeeperTest {
  protected:
   // Opens a receiver whose files can lose power.
-  std::unique_ptr<request::Engine> OpenOnFaultFs(const std::string& name) {
+  std::unique_ptr<engine::Engine> OpenOnFaultFs(const std::string& name) {
     DataDirOptions options = Options(name);
     options.fault_fs = &fault_fs_;
-    Result<std::unique_ptr<request::Engine>> engine =
-        request::Engine::Open(options, &SystemClock());
+    Result<std::unique_ptr<engine::Engine>> engine = engine::Engine::Open(options, &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }

@@ -19,9 +19,9 @@
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
 #include "commands/shared_state.h"
+#include "engine/internal_write.h"
 #include "raft/identity/admission.h"
 #include "raft/node/node.h"
-#include "request/internal_write.h"
 
 namespace kiwi::shards {
 
@@ -275,7 +275,7 @@ KnownShards DirectoryService::Describe() {
 
 Result<ShardId> DirectoryService::Order(const ShardOrder& order) {
   AdminRequest admin = {.order = order};
-  if (const auto* const client = request::ClientWriteScope::Current())
+  if (const auto* const client = engine::ClientWriteScope::Current())
     admin.actor = {client->user().name, client->user().digest};
   Result<ShardId> reply = local_.CallLeader(kFirstShard, kAdminister, admin);
   const StatusCode code = reply.status().code();

@@ -9,7 +9,7 @@
 #include "cluster/shards/core/check_in.h"
 #include "cluster/shards/log/migration_log.h"
 #include "cluster/shards/node/local_shard.h"
-#include "request/batch.h"
+#include "request/batch/batch.h"
 
 namespace kiwi::shards {
 namespace {

@@ -11,9 +11,9 @@
 #include "cluster/shards/log/shard_state.h"
 #include "commands/acl/users.h"
 #include "commands/shared_state.h"
+#include "engine/once.h"
 #include "keyspace/settings.h"
 #include "raft/node/node.h"
-#include "request/once.h"
 
 namespace kiwi::shards {
 

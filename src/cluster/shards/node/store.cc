@@ -4,15 +4,15 @@
 
 #include "cluster/shards/log/shard_state.h"
 #include "commands/shared_state.h"
+#include "engine/internal_write.h"
 #include "raft/node/node.h"
-#include "request/internal_write.h"
 
 namespace kiwi::shards {
 namespace {
 
 // Converts a write's result to the status codes that Store::Propose documents. Strips the error
 // prefix, such as "ERR", from the message.
-Status StatusOfReply(const request::WriteResult& reply) {
+Status StatusOfReply(const engine::WriteResult& reply) {
   if (reply.ok()) return {};
   StatusCode code = reply.status().code();
   if (code == StatusCode::kUnknownOutcome) code = StatusCode::kUnavailable;
@@ -46,29 +46,28 @@ std::shared_ptr<const ShardState> Store::state() const {
 }
 
 void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
-  auto on_reply = [done = std::move(done)](const request::WriteResult& reply) {
+  auto on_reply = [done = std::move(done)](const engine::WriteResult& reply) {
     done(StatusOfReply(reply));
   };
   if (growth == 0) {
-    request::InternalWrite::Propose(node_, scheduler::Priority::kHigh, 0, args,
-                                    std::move(on_reply));
+    engine::InternalWrite::Propose(node_, scheduler::Priority::kHigh, 0, args, std::move(on_reply));
   } else {
-    request::InternalWrite::ProposeBulk(node_, scheduler::Priority::kNormal, growth,
-                                        std::move(args), std::move(on_reply));
+    engine::InternalWrite::ProposeBulk(node_, scheduler::Priority::kNormal, growth, std::move(args),
+                                       std::move(on_reply));
   }
   node_.WakeLog();
 }
 
 void Store::ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done) {
   if (actor.user.empty()) return Propose(args, std::move(done));
-  request::InternalWrite::ProposeForUser(
+  engine::InternalWrite::ProposeForUser(
       node_, args, actor.user, actor.digest,
-      [done = std::move(done)](const request::WriteResult& reply) { done(StatusOfReply(reply)); });
+      [done = std::move(done)](const engine::WriteResult& reply) { done(StatusOfReply(reply)); });
   node_.WakeLog();
 }
 
 Status Store::Execute(const std::vector<std::string>& args) {
-  return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
+  return StatusOfReply(engine::ExecuteInternalWrite(node_, 0, args));
 }
 
 void Store::OnMetadataChanged(std::string_view name, const std::string* /*text*/) {

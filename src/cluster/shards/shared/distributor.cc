@@ -14,10 +14,10 @@
 #include "commands/core/command.h"
 #include "commands/core/server_view.h"
 #include "commands/shared_state.h"
+#include "engine/errors.h"
+#include "engine/internal_write.h"
 #include "net/resp/reply_writer.h"
 #include "raft/node/node.h"
-#include "request/errors.h"
-#include "request/internal_write.h"
 
 namespace kiwi::shards {
 namespace {
@@ -61,7 +61,7 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
     const StatusCode code = applied.status().code();
     if (code == StatusCode::kUnknownOutcome || code == StatusCode::kSerialization ||
         code == StatusCode::kUnavailable) {
-      return FailedChange(request::ProposalErrorText(raft::ProposalError::kUnknown));
+      return FailedChange(engine::ProposalErrorText(raft::ProposalError::kUnknown));
     }
     return FailedChange(fmt::format("ERR nothing was changed: {}", applied.status().message()));
   }
@@ -176,11 +176,11 @@ void Distributor::OnChange(const commands::SharedChange& change,
     return reply(Status(StatusCode::kInvalidArgument,
                         "with shards, users, functions and indexes may take at most 32 MB"));
   }
-  request::InternalWrite::ProposeForUser(
+  engine::InternalWrite::ProposeForUser(
       *local_.node, change.args, change.user, change.user_digest,
-      [this, reply](const request::WriteResult& result) {
+      [this, reply](const engine::WriteResult& result) {
         const bool skipped = result.status().code() == StatusCode::kFailedPrecondition;
-        std::string text = skipped ? "" : request::ToResp(result);
+        std::string text = skipped ? "" : engine::ToResp(result);
         thread_.Wake();
         reply(SharedChangeReply{std::move(text), local_.store->users_version()});
       });

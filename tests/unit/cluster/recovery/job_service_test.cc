@@ -12,7 +12,7 @@
 #include "cluster/membership/remote_nodes.h"
 #include "cluster/recovery/plan.h"
 #include "cluster/shards/core/check_in.h"
-#include "request/admission.h"
+#include "request/stages/admission.h"
 #include "testing/simulated_shards.h"
 
 namespace kiwi::recovery {
@@ -44,7 +44,7 @@ struct RecoveringNode : testing::ShardNode {
   bool HasJobFile() { return engine->disk().ReadNote(datadir::kJobFileName).value().has_value(); }
 
   bool wants_restart = false;
-  request::ClientGate gate;
+  engine::ClientGate gate;
   acl::AuditLog audit{{}, clock};
   const membership::LocalNode parts{.engine = engine.get(), .gate = &gate, .clock = clock};
   membership::IdentityService identity;

@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "request/errors.h"
+#include "engine/errors.h"
 #include "testing/simulated_shards.h"
 
 namespace kiwi::shards {
@@ -62,7 +62,7 @@ TEST(ChangeForwarder, ReplyIsTrueWhicheverMessageIsLost) {
         own.forwarder.Change({cluster.add_app, "default", own.DigestOf("default")});
     const bool request_lost = cluster.network.HasLost(testing::Loss::kRequest, "shared.change");
     if (request_lost || cluster.network.HasLost(testing::Loss::kReply, "shared.change")) {
-      const std::string unknown(request::ProposalErrorText(raft::ProposalError::kUnknown));
+      const std::string unknown(engine::ProposalErrorText(raft::ProposalError::kUnknown));
       EXPECT_EQ(outcome.reply, "-" + unknown + "\r\n");
     } else {
       EXPECT_EQ(outcome.reply, "+OK\r\n");

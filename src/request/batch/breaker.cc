@@ -1,0 +1,253 @@
+#include "request/batch/breaker.h"
+
+#include <algorithm>
+#include <bit>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/log.h"
+
+namespace kiwi::request {
+
+using scheduler::FailureKind;
+using scheduler::Priority;
+
+using scheduler::BreakerState;
+using scheduler::CircuitBreaker;
+
+Breaker::Breaker(const BreakerSettings& settings, Log log) : log_(std::move(log)) {
+  SetSettings(settings, 0);
+}
+
+void Breaker::SetSettings(const BreakerSettings& settings, int64_t now_ns) {
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l)
+    timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
+  for (const Circuit circuit : kCircuits)
+    Update(circuit, [&](CircuitBreaker& c) { c.SetOptions(settings.circuit, now_ns / kNsPerMs); });
+}
+
+bool Breaker::Ask(Circuit circuit, Priority level, WatchedBatch& batch) {
+  if (batch.probe_[circuit] != 0) return true;
+  CircuitBreaker::Admission admission;
+  const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;
+  Update(circuit,
+         [&](CircuitBreaker& c) { admission = c.Admit(level, /*may_probe=*/true, now_ms); });
+  batch.probe_[circuit] = admission.probe;
+  if (admission.verdict != CircuitBreaker::Verdict::kRefused) return true;
+  MutexLock lock(mu_);
+  return batch.connected_ms_ < opened_ms_[circuit][static_cast<size_t>(level)] &&
+         log_.serves_queues();
+}
+
+void Breaker::Tick(int64_t now_ns) {
+  (void)WasLeaderlessSince(now_ns, now_ns);
+  const bool stalled = log_.stalled();
+  for (const Circuit circuit : kCircuits) {
+    Update(circuit, [&](CircuitBreaker& c) {
+      if (stalled && circuit == Circuit::kLog) return c.HoldOpen(now_ns / kNsPerMs);
+      c.Tick(now_ns / kNsPerMs);
+    });
+  }
+  if (const scheduler::PrioritySet opened = to_shed_.exchange(0);
+      opened != 0 && !log_.serves_queues())
+    log_.shed(static_cast<Priority>(std::countr_zero(opened)));
+}
+
+bool Breaker::WasLeaderlessSince(int64_t since_ns, int64_t now_ns) {
+  if (!log_.has_leader(now_ns)) leaderless_ns_.store(now_ns, std::memory_order_relaxed);
+  return leaderless_ns_.load(std::memory_order_relaxed) > since_ns;
+}
+
+void Breaker::Update(Circuit circuit, const std::function<void(CircuitBreaker&)>& change) {
+  MutexLock lock(mu_);
+  CircuitBreaker& changed = circuits_[circuit];
+  const uint64_t before = changed.transition_count();
+  change(changed);
+  if (changed.transition_count() == before) return;
+  const auto& all = changed.transitions();
+  for (size_t i = all.size() - std::min<size_t>(changed.transition_count() - before, all.size());
+       i < all.size(); ++i) {
+    const scheduler::BreakerTransition& t = all[i];
+    KIWI_LOG(
+        kWarn,
+        "circuit breaker priority={} circuit={} from={} to={} cause={} failures={} requests={}",
+        PriorityName(t.level), CircuitName(circuit), BreakerStateName(t.from),
+        BreakerStateName(t.to), BreakerCauseName(t.cause), t.failures, t.requests);
+    transitions_.push_back({t, circuit});
+    if (transitions_.size() > CircuitBreaker::kHistory) transitions_.pop_front();
+    if (t.from == BreakerState::kClosed)
+      opened_ms_[circuit][static_cast<size_t>(t.level)] = t.at_ms;
+    if (t.to == BreakerState::kOpen && circuit == Circuit::kLog) to_shed_ |= SetOf(t.level);
+  }
+  scheduler::PrioritySet not_closed = 0;
+  for (const CircuitBreaker& each : circuits_.values) {
+    for (const Priority level : {Priority::kHigh, Priority::kNormal, Priority::kLow})
+      not_closed |= each.state(level) == BreakerState::kClosed ? 0 : SetOf(level);
+  }
+  not_closed_.store(not_closed, std::memory_order_relaxed);
+}
+
+std::string Breaker::Refuse(Circuit circuit, Priority level) {
+  refused_[static_cast<size_t>(level)].fetch_add(1, std::memory_order_relaxed);
+  return "TRYAGAIN the circuit breaker of priority " + std::string(PriorityName(level)) +
+         " is open, because too many requests waited too long for " +
+         (circuit == Circuit::kLog ? "the log" : "a worker") + ". Nothing was done; retry later.";
+}
+
+BreakerStatus Breaker::Status(int64_t now_ns) const {
+  BreakerStatus status;
+  status.now_ms = now_ns / kNsPerMs;
+  MutexLock lock(mu_);
+  status.enabled = circuits_[Circuit::kLog].options().enabled;
+  for (size_t l = 0; l < scheduler::kPriorityCount; ++l) {
+    const auto priority = static_cast<Priority>(l);
+    BreakerStatus::Level& level = status.levels[l];
+    level.refused = refused_[l].load(std::memory_order_relaxed);
+    for (const Circuit circuit : kCircuits) {
+      const CircuitBreaker& each = circuits_[circuit];
+      level.states[circuit] = each.state(priority);
+      if (level.state == BreakerState::kClosed || each.state(priority) == BreakerState::kOpen)
+        level.state = each.state(priority);
+      level.opened += each.opened(priority);
+      level.totals.Add(each.totals(priority));
+      level.window.Add(each.InWindow(priority));
+    }
+  }
+  status.transitions = transitions_;
+  return status;
+}
+
+// --- the waits of one loop ---
+
+BreakerWatch::BreakerWatch(Breaker* breaker) : breaker_(breaker) {
+  for (WatchedBatch& level : levels_) level.older_ = level.newer_ = &level;
+}
+
+void BreakerWatch::Begin(WatchedBatch& batch, Priority level, int64_t now_ns) {
+  WatchedBatch& end = levels_[static_cast<size_t>(level)];
+  batch.level_ = level;
+  batch.begun_ns_ = now_ns;
+  batch.older_ = end.older_;
+  batch.newer_ = &end;
+  end.older_->newer_ = &batch;
+  end.older_ = &batch;
+}
+
+void BreakerWatch::Unlink(WatchedBatch& batch) {
+  batch.older_->newer_ = batch.newer_;
+  batch.newer_->older_ = batch.older_;
+  batch.older_ = batch.newer_ = nullptr;
+}
+
+void BreakerWatch::End(WatchedBatch& batch, int64_t now_ns) {
+  if (std::exchange(batch.storage_failed_, false) && batch.older_ != nullptr)
+    Fail(batch, Circuit::kLog, FailureKind::kStorage, /*since_ns=*/INT64_MAX, now_ns);
+  for (const Circuit circuit : kCircuits) {
+    const WatchedBatch::Ended wait = std::exchange(batch.ended_[circuit], {});
+    if (batch.older_ == nullptr || wait.since_ns == 0) {
+      EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+    } else if (wait.until_ns - wait.since_ns > breaker_->timeout_ns(batch.level_)) {
+      Fail(batch, circuit, FailureKind::kTimeout, wait.since_ns, now_ns);
+    } else {
+      ++counts_[circuit][static_cast<size_t>(batch.level_)].succeeded;
+      EndProbe(batch, circuit, ProbeResult::kSucceeded, now_ns);
+    }
+  }
+  if (batch.older_ != nullptr) Unlink(batch);
+}
+
+void BreakerWatch::OnClientLeft(WatchedBatch& batch, int64_t now_ns) {
+  FailIfWaiting(batch, kPatienceNsMin, FailureKind::kAbandoned, now_ns);
+}
+
+void BreakerWatch::Sweep(int64_t now_ns) {
+  // Start with the lowest priority level: if two levels time out after a stall, the breaker must
+  // open for the lower one first.
+  for (size_t l = scheduler::kPriorityCount; l-- > 0;) {
+    const auto level = static_cast<Priority>(l);
+    const int64_t timeout_ns = breaker_->timeout_ns(level);
+    for (WatchedBatch* next = levels_[l].newer_; next != &levels_[l];) {
+      WatchedBatch& batch = *std::exchange(next, next->newer_);
+      const bool old = now_ns - batch.begun_ns_ > timeout_ns;
+      if (!old && !breaker_->Refuses(level)) break;
+      FailIfWaiting(batch, timeout_ns, FailureKind::kTimeout, now_ns);
+      if (batch.waits(Circuit::kLog) || batch.waits(Circuit::kWorkers)) continue;
+      // The batch runs or is blocked, perhaps for hours. It must not keep the place of a probe.
+      for (const Circuit circuit : kCircuits)
+        EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+      if (old && batch.older_ != nullptr) Unlink(batch);
+    }
+    for (const Circuit circuit : kCircuits) {
+      const scheduler::BreakerCounts counts = std::exchange(counts_[circuit][l], {});
+      if (counts.requests() == 0) continue;
+      breaker_->Update(circuit,
+                       [&](CircuitBreaker& c) { c.Record(level, counts, now_ns / kNsPerMs); });
+    }
+  }
+  // Even without new failures, a level's breaker may open as old successes leave its time window.
+  breaker_->Tick(now_ns);
+}
+
+void BreakerWatch::FailIfWaiting(WatchedBatch& batch, int64_t wait_ns_min, FailureKind kind,
+                                 int64_t now_ns) {
+  for (const Circuit circuit : kCircuits) {
+    const int64_t since_ns = batch.since_ns_[circuit].load(std::memory_order_relaxed);
+    if (batch.older_ != nullptr && since_ns != 0 && now_ns - since_ns > wait_ns_min)
+      Fail(batch, circuit, kind, since_ns, now_ns);
+  }
+}
+
+void BreakerWatch::Fail(WatchedBatch& batch, Circuit circuit, FailureKind kind, int64_t since_ns,
+                        int64_t now_ns) {
+  Unlink(batch);
+  if (circuit == Circuit::kLog && breaker_->WasLeaderlessSince(since_ns, now_ns))
+    return EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+  counts_[circuit][static_cast<size_t>(batch.level_)].Fail(kind);
+  EndProbe(batch, circuit, ProbeResult::kFailed, now_ns);
+}
+
+void BreakerWatch::EndProbe(WatchedBatch& batch, Circuit circuit, ProbeResult result,
+                            int64_t now_ns) {
+  if (batch.probe_[circuit].load(std::memory_order_relaxed) == 0) [[likely]]
+    return;
+  const uint64_t probe = batch.probe_[circuit].exchange(0);
+  breaker_->Update(circuit, [&](CircuitBreaker& c) {
+    c.EndProbe(batch.level_, probe, result, now_ns / kNsPerMs);
+  });
+}
+
+config::Rows BreakerRows(BreakerSettings& o) {
+  using namespace config;  // NOLINT(google-build-using-namespace)
+  constexpr auto kHigh = static_cast<size_t>(scheduler::Priority::kHigh);
+  constexpr auto kNormal = static_cast<size_t>(scheduler::Priority::kNormal);
+  constexpr auto kLow = static_cast<size_t>(scheduler::Priority::kLow);
+  return {
+      Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
+           "Circuit breaker: while too many requests of a priority wait in vain for the log or for "
+           "a worker, answer those that would wait there with -TRYAGAIN at once."),
+      Int("runtime.breaker.window-ms", &o.circuit.window_ms, kFromField, 100, 3600000, kMutable,
+          "Milliseconds over which requests and failures are counted. Requests that a connection "
+          "sends together count as one."),
+      Int("runtime.breaker.min-failures", &o.circuit.min_failures, kFromField, 1, kIntMax, kMutable,
+          "Minimum number of failures in the window before the breaker of a priority opens."),
+      Int("runtime.breaker.failure-percent", &o.circuit.failure_percent, kFromField, 1, 100,
+          kMutable,
+          "Minimum percentage of failed requests in the window before the breaker opens."),
+      Int("runtime.breaker.open-ms", &o.circuit.open_ms, kFromField, 1, 3600000, kMutable,
+          "Milliseconds that an open breaker refuses requests before it lets some through as "
+          "probes."),
+      Int("runtime.breaker.probe-count", &o.circuit.probe_count, kFromField, 1, 100000, kMutable,
+          "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
+      Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
+          "Count a high-priority request as failed after it has waited this many milliseconds for "
+          "the log or for a worker. It still runs, and its client gets the reply. A request also "
+          "counts "
+          "as failed if its client closes the connection after waiting 250 ms."),
+      Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
+          kMutable, "Like timeout-high-ms, for normal priority."),
+      Int("runtime.breaker.timeout-low-ms", &o.timeout_ms[kLow], kFromField, 1, kIntMax, kMutable,
+          "Like timeout-high-ms, for low priority."),
+  };
+}
+
+}  // namespace kiwi::request
