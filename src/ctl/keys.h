@@ -1,4 +1,4 @@
-// `kiwi-ctl key` and `rotate-key` (docs/guides/encryption.md). The functions that take a key file
+// `kiwi-ctl key` and `rotate-key` (docs/guides/security.md). The functions that take a key file
 // list its keys when they succeed. Each of them is safe to interrupt and run again.
 #pragma once
 

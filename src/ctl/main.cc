@@ -154,11 +154,11 @@ Preview PreviewLoadUsers(const Value& status, const Words& /*args*/) {
 }
 
 Preview PreviewSkipPoison(const Value& status, const Words& args) {
-  return {.loss = fmt::format(
-              "This will skip the record {} on all nodes of {}.\n"
-              "If a node has finished it, an acknowledged write may be undone.\n"
-              "To retry the record instead, restart the nodes; see docs/guides/poison.md.",
-              args.front(), NameShard(status))};
+  return {.loss = fmt::format("This will skip the record {} on all nodes of {}.\n"
+                              "If a node has finished it, an acknowledged write may be undone.\n"
+                              "To retry the record instead, restart the nodes; see "
+                              "docs/guides/recover.md#poison-records.",
+                              args.front(), NameShard(status))};
 }
 
 constexpr int kMany = 64;
@@ -980,7 +980,7 @@ class CommandLine {
         return RunOffline([&] { return edit(key_); });
       });
       command->add_option("file", key_.file, "The key file")->required();
-      command->footer("docs/guides/encryption.md describes the whole procedure.");
+      command->footer("docs/guides/security.md describes the whole procedure.");
       return command;
     };
     add_command("create", "Create a key file with a new key, unless it already has keys",
@@ -1120,7 +1120,7 @@ class CommandLine {
     command->add_flag("--local", archiver_.local, "Archive only the shard of --node");
     command->add_flag("--once", archiver_.once, "Catch up, take a backup if one is due, and exit");
     AddKeyOptions(command);
-    command->footer("docs/guides/restore.md describes the whole procedure.");
+    command->footer("docs/guides/backup.md describes the whole procedure.");
   }
 
   CLI::App* AddOnFiles(const char* name, const char* description, const char* source,
@@ -1169,7 +1169,7 @@ class CommandLine {
     salvage->add_option("file", file_, "The new backup")->required();
     salvage->add_flag("--drop-unloadable-keys", drop_unloadable_keys_,
                       "Omit the keys that kiwi-ctl check reports as unloadable");
-    salvage->footer("docs/guides/salvage.md describes the whole procedure.");
+    salvage->footer("docs/guides/recover.md#salvage describes the whole procedure.");
   }
 
   void AddImport() {

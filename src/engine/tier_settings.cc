@@ -47,10 +47,11 @@ void AwaitColdStore(FunctionRef<void()> wait) {
 config::Rows TierRows(TierSettings& o) {
   using namespace config;  // NOLINT(google-build-using-namespace)
   return {
-      Bytes("storage.tier-memory", &o.memory_bytes, "0", 0, kUnbounded, 0,
-            "Memory for this node's data. Beyond it, idle values move to disk, and keys stay in "
-            "memory (docs/guides/tiering.md). maxmemory still limits all data. 0: everything stays "
-            "in memory."),
+      Bytes(
+          "storage.tier-memory", &o.memory_bytes, "0", 0, kUnbounded, 0,
+          "Memory for this node's data. Beyond it, idle values move to disk, and keys stay in "
+          "memory (docs/guides/capacity.md). maxmemory still limits all data. 0: everything stays "
+          "in memory."),
       Text("storage.tier-dir", &o.dir, "", 0,
            "Directory for the values that tier-memory moves to disk; empty: the subdirectory cold "
            "of dir. It is emptied at every start, so it needs no backup."),

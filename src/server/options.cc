@@ -178,10 +178,11 @@ Status CheckPlainTextIsChosen(const Config& config) {
   if (store.port == 0 || member.port == 0 || IsLoopbackAddress(member.bind) || NodesUseTls(store) ||
       config.IsExplicit("tls-cluster"))
     return {};
-  return {StatusCode::kConfig,
-          "clients use TLS, but the nodes would send each other all data in plain text; set "
-          "tls-cluster to yes (docs/guides/tls.md has the steps for a running cluster), or write "
-          "tls-cluster no into the configuration to accept that"};
+  return {
+      StatusCode::kConfig,
+      "clients use TLS, but the nodes would send each other all data in plain text; set "
+      "tls-cluster to yes (docs/guides/security.md has the steps for a running cluster), or write "
+      "tls-cluster no into the configuration to accept that"};
 }
 
 // Adds an error for each TLS file that the server needs and cannot read.

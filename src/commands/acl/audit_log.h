@@ -1,5 +1,5 @@
-// Decides what the audit log records, and formats it as JSON lines (docs/guides/audit.md). A line
-// never contains a stored value, a password or an error message.
+// Decides what the audit log records, and formats it as JSON lines (docs/guides/security.md). A
+// line never contains a stored value, a password or an error message.
 #pragma once
 
 #include <cstddef>

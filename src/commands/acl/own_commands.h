@@ -2,8 +2,8 @@
 //
 // A rule such as "+@all -sync -config" was written without knowing Kiwi's commands. So +@all and
 // the categories grant one of them only together with all its counterparts, whereas a rule that
-// names it always does (docs/security.md). A script cannot call any of them, so this table does not
-// affect the result of a log entry.
+// names it always does (docs/guides/security.md). A script cannot call any of them, so this table
+// does not affect the result of a log entry.
 #pragma once
 
 #include <string_view>
