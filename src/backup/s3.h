@@ -1,7 +1,7 @@
 // A client for S3 and compatible object stores. A `url` has the form s3://bucket/key.
 //
 // The endpoint and the credentials come from the AWS_* variables and the files of the AWS tools
-// (docs/guides/object-storage.md). Every request rereads them, so credentials can be rotated.
+// (docs/guides/backup.md). Every request rereads them, so credentials can be rotated.
 //
 // All functions are thread-safe and block. They retry transient failures, and limit only the time
 // without progress. Errors name the URL. Unless stated otherwise, they are:

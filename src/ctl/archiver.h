@@ -1,5 +1,5 @@
 // `kiwi-ctl archive` continuously saves the backups and committed log entries of all shards of a
-// cluster (docs/guides/restore.md). backup/cluster_archive.h describes the folders.
+// cluster (docs/guides/backup.md). backup/cluster_archive.h describes the folders.
 #pragma once
 
 #include <cstdint>

@@ -1,4 +1,4 @@
-// A restore drill proves that an archive restores, by doing so in memory (docs/guides/restore.md).
+// A restore drill proves that an archive restores, by doing so in memory (docs/guides/backup.md).
 // It works on periods: a period is a backup and the entries up to the next one. The manifest keeps
 // each period's outcome.
 #pragma once

@@ -1,5 +1,5 @@
 // `kiwi-ctl restore --match` copies chosen keys from a backup, or from a moment of an archive, into
-// a running cluster (docs/guides/restore.md). It changes no other key.
+// a running cluster (docs/guides/backup.md). It changes no other key.
 #pragma once
 
 #include <cstdint>

@@ -150,7 +150,7 @@ Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir) {
                 fmt::format("a development build from before 0.9 wrote {}, and this version cannot "
                             "read it. The data are unchanged. To move them, start that build on "
                             "them and this version on an empty directory, and run kiwi-ctl --node "
-                            "NEW:PORT import redis://OLD:PORT (docs/guides/upgrade.md)",
+                            "NEW:PORT import redis://OLD:PORT (docs/guides/operate.md)",
                             dir));
 }
 

@@ -93,7 +93,7 @@ Status Mismatch(raft::LogIndex index, const std::string& dir) {
       fmt::format("the replayed writes differ from the checksum at entry {} of the log in {}, so "
                   "this version would change your data. The files are unchanged. Start the "
                   "version that wrote them, run kiwi-ctl checkpoint, and upgrade again "
-                  "(docs/guides/upgrade.md)",
+                  "(docs/guides/operate.md)",
                   index, dir)};
 }
 

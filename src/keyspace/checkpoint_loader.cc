@@ -285,7 +285,7 @@ Status CheckpointLoader::OnUnloadable(uint64_t database, const ObjectHead& head)
   UnloadableKey key{.database = database, .key = std::string(head.key), .type = head.shape.type};
   if (dropped_ == nullptr) {
     return Corrupt("a malformed value, " + key.ToString() +
-                   "; docs/guides/salvage.md shows how to drop the key");
+                   "; docs/guides/recover.md#salvage shows how to drop the key");
   }
   dropped_->push_back(std::move(key));
   return {};

@@ -1,5 +1,5 @@
 // Makes chosen commands hang or crash every node that applies them, to rehearse the recovery in
-// docs/guides/poison.md.
+// docs/guides/recover.md.
 #pragma once
 
 #include <atomic>

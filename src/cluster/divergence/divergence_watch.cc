@@ -136,12 +136,13 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   if (diverged) {
     KIWI_LOG(kError,
              "divergence detected: this node's data differ from the cluster's, refusing clients "
-             "index={}. Run RAFT.DIVERGENCE REPAIR here; see docs/guides/divergence.md",
+             "index={}. Run RAFT.DIVERGENCE REPAIR here; see docs/guides/recover.md#diverged-data",
              verdict.index);
     clients_->CloseIf([](const connection::ClientRecord& client) { return client.listens(); });
   } else if (disputed) {
     KIWI_LOG(kError,
-             "divergence detected: {}, refusing writes index={}. See docs/guides/divergence.md",
+             "divergence detected: {}, refusing writes index={}. See "
+             "docs/guides/recover.md#diverged-data",
              alone ? "this node's data differ from those that it had before; RAFT.DIVERGENCE "
                      "ACCEPT keeps them"
                    : "the members' data differ and no majority agrees",

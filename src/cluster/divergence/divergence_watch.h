@@ -1,5 +1,5 @@
 // Compares this node's write checksum with those of the other members, and reacts to a mismatch
-// (docs/guides/divergence.md). The leader also writes its checksum to the Raft log, as a `_check`
+// (docs/guides/recover.md). The leader also writes its checksum to the Raft log, as a `_check`
 // command.
 #pragma once
 

@@ -45,15 +45,16 @@ constexpr uint8_t kOutOfService = kUnready | kFailsReads | kNodeFault;
 constexpr health::Kind kShuttingDown = {"shutting-down", Severity::kUnavailable,
                                         kUnready | kNodeFault, "use another node"};
 // The states of raft/identity/view.h usually bring their own remedy.
-constexpr std::string_view kSeeStates = "docs/guides/troubleshoot.md explains the state";
+constexpr std::string_view kSeeStates = "docs/guides/conditions.md explains the state";
 constexpr health::Kind kStates[] = {
     {"waiting", Severity::kUnavailable, kOutOfService, kSeeStates},
     {"uninitialized", Severity::kUnavailable, kOutOfService, kSeeStates},
     {"needs-recovery", Severity::kUnavailable, kOutOfService, kSeeStates},
     {"fenced", Severity::kUnavailable, kOutOfService, kSeeStates},
 };
-constexpr health::Kind kDisputed = {"disputed", Severity::kUnavailable, kUnready | kNodeFault,
-                                    "decide which data to keep, as docs/guides/divergence.md says"};
+constexpr health::Kind kDisputed = {
+    "disputed", Severity::kUnavailable, kUnready | kNodeFault,
+    "decide which data to keep, as docs/guides/recover.md#diverged-data says"};
 constexpr health::Kind kLogDiverged = {"log-diverged", Severity::kUnavailable, kOutOfService,
                                        "run kiwi-ctl recover to see the options"};
 constexpr health::Kind kStorageFailed = {

@@ -1,5 +1,5 @@
 // `kiwi-ctl check`, `log` and `salvage`, which work on files and never change their source
-// (docs/guides/salvage.md).
+// (docs/guides/recover.md).
 #pragma once
 
 #include <string>

@@ -178,7 +178,7 @@ Status StoppedNode::CheckTrusted() const {
     return {};
   return {StatusCode::kCorruption, "the data in " + place_.dir +
                                        " has diverged, so prefer another node's data; see "
-                                       "docs/guides/divergence.md"};
+                                       "docs/guides/recover.md#diverged-data"};
 }
 
 Status StoppedNode::CopyLog() {
@@ -277,7 +277,8 @@ Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
 
 Status CheckpointReport::Loads() const {
   if (unloadable.empty()) return {};
-  std::string message = "keys cannot be loaded; docs/guides/salvage.md shows how to drop them";
+  std::string message =
+      "keys cannot be loaded; docs/guides/recover.md#salvage shows how to drop them";
   for (const keyspace::UnloadableKey& key : unloadable) message += "\nunloadable " + key.ToString();
   return {StatusCode::kCorruption, std::move(message)};
 }

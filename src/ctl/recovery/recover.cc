@@ -505,7 +505,8 @@ Status CheckNotStuck(ClusterClientOptions options) {
       "its client may have received a reply, and later commands may have used its result.\n"
       "Retry it first, which loses nothing. Start the members that are down. Restart\n"
       "those that cannot prove that they never finished it, with more memory or a fixed\n"
-      "build. A node that was killed retries by itself. See docs/guides/poison.md.\n"
+      "build. A node that was killed retries by itself. See "
+      "docs/guides/recover.md#poison-records.\n"
       "To skip the record: {} recover --skip-poison {}",
       WriteFault(*status), CtlCommand(options, options.nodes), (*status)["stuck_at"].text));
 }

@@ -1,6 +1,6 @@
-// `kiwi-ctl recover` (docs/operations.md, "Disaster recovery"). It makes a plan, asks the operator
-// to confirm it, and stores it on the nodes as a job (raft/identity/job.h). A second run after an
-// interruption finds that job, and watches it.
+// `kiwi-ctl recover` (docs/guides/recover.md, "Disaster recovery"). It makes a plan, asks the
+// operator to confirm it, and stores it on the nodes as a job (raft/identity/job.h). A second run
+// after an interruption finds that job, and watches it.
 #pragma once
 
 #include <cstdint>

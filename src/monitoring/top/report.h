@@ -160,7 +160,7 @@ struct TopReport {
   // Adds the calls of another member of the same shard.
   void AddMember(const TopReport& other);
   void AddShard(const TopReport& other);
-  // Returns the report as JSON (docs/guides/monitor.md). It names only the keys and prefixes that
+  // Returns the report as JSON (docs/guides/operate.md). It names only the keys and prefixes that
   // `user` may read, and no clients if `user` is null.
   std::string ToJson(const acl::AclUser* user) const;
 

@@ -261,7 +261,7 @@ void RaftDriver::NoteLogState() {
   KIWI_LOG(kError,
            "the leader lacks entries that this node has as committed. This node keeps its data and "
            "refuses clients committed={} leader={}. Choose the data to keep with 'kiwi-ctl "
-           "recover'; see \"Diverged log\" in docs/operations.md",
+           "recover'; see \"Diverged log\" in docs/guides/recover.md",
            core_->commit_index(), core_->leader());
 }
 

@@ -15,7 +15,7 @@ constexpr std::string_view kMagic = "KIWIPEER";
 
 constexpr char kVersionAdvice[] =
     ". These versions of Kiwi cannot form one cluster; move the data through a backup, as "
-    "docs/guides/upgrade.md describes";
+    "docs/guides/operate.md describes";
 
 Status BadHandshake(const char* what) { return {StatusCode::kCorruption, what}; }
 Status Refused(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }

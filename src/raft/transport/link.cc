@@ -42,7 +42,7 @@ Status CheckPeerVersion(std::string_view identity) {
   if (!Get(&identity, &peer) || peer.hints.empty() || !peer.hints[0].ip.empty()) return {};
   return {StatusCode::kInvalidArgument,
           "version 0.11 cannot share a cluster with this one: stop all nodes, and then start the "
-          "new version on each (docs/guides/upgrade.md)"};
+          "new version on each (docs/guides/operate.md)"};
 }
 
 }  // namespace
