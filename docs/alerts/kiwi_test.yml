@@ -76,12 +76,12 @@ tests:
             exp_annotations:
               summary: "a of kiwi is unavailable: fenced storage-failed"
               description: &unavailable Clients of this node get errors, or wait. kiwi-ctl status shows the details and the remedy.
-              runbook_url: docs/guides/troubleshoot.md#fenced
+              runbook_url: docs/guides/conditions.md#fenced
           - exp_labels: {severity: warning, job: kiwi, instance: b}
             exp_annotations:
               summary: "b of kiwi is unavailable: it does not answer"
               description: *unavailable
-              runbook_url: docs/guides/troubleshoot.md#kiwinodeunavailable
+              runbook_url: docs/guides/conditions.md#kiwinodeunavailable
 
   - name: A member is down and behind in turn, and two degraded conditions page
     interval: 15s
@@ -116,7 +116,7 @@ tests:
             exp_annotations:
               summary: "a of kiwi is degraded: disk-low"
               description: One more fault would hurt, or a limit applies. kiwi-ctl status shows the details and the remedy.
-              runbook_url: docs/guides/troubleshoot.md#disk-low
+              runbook_url: docs/guides/conditions.md#disk-low
       - alertname: KiwiNodeWarning
         eval_time: 11m
         exp_alerts:
@@ -124,7 +124,7 @@ tests:
             exp_annotations:
               summary: "a of kiwi warns: certificate-expiring"
               description: The node serves, but its files need attention. kiwi-ctl status shows the details and the remedy.
-              runbook_url: docs/guides/troubleshoot.md#certificate-expiring
+              runbook_url: docs/guides/conditions.md#certificate-expiring
 
   - name: Two leaders in two generations, in a copy under another job, and in a second cluster
     interval: 15s
@@ -271,7 +271,7 @@ tests:
             exp_annotations:
               summary: No restore drill of kiwi-old has passed for three days
               description: The archiver prints why it skips its drills.
-              runbook_url: docs/guides/troubleshoot.md#kiwiarchiveunverified
+              runbook_url: docs/guides/conditions.md#kiwiarchiveunverified
 
   # The test's clock starts at 0, so -93600 is 26 hours earlier.
   - name: One cluster has an old backup, one has none, and one has a new backup from one of its nodes
@@ -294,7 +294,7 @@ tests:
             exp_annotations:
               summary: kiwi-never has had no backup for 1d 2h 8m 0s
               description: Replication does not undo mistakes. Check the backup job or kiwi-ctl archive.
-              runbook_url: https://wiki.example/kiwi/guides/troubleshoot.md#kiwibackuptooold
+              runbook_url: https://wiki.example/kiwi/guides/conditions.md#kiwibackuptooold
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertstate="firing"})
         eval_time: 12m

@@ -159,7 +159,7 @@ DASHBOARDS = {
             states("Health", SEVERITIES, total(SEVERITY, "instance", "max"),
                    about="The most severe condition of each node. A gap means that the node did not answer."),
             states("Conditions", SEVERITIES, ("{{instance}} {{name}}", CONDITIONS),
-                   about="docs/guides/troubleshoot.md explains each condition."),
+                   about="docs/guides/conditions.md explains each condition."),
         ],
         "Leadership": [
             states("Roles", ROLES, called("node {{node}}", ROLE)),

@@ -16,27 +16,47 @@ from testing.resp import ok
 from testing.server import Server
 from testing.wait import wait_until
 
-OPERATIONS = paths.ROOT / "docs" / "operations.md"
+INSTALL, OPERATE, BACKUP, RECOVER = (paths.ROOT / "docs" / "guides" / f"{name}.md"
+                                     for name in ("production", "operate", "backup", "recover"))
 # These commands are repeated until they print what the page shows, unless they have the flag --wait.
 LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")
 SECONDS = 120
 
 
-class Page:
-    """`steps` is [(section, machine, command, [lines shown])]. `conf` is the configuration of node 1, if any."""
+def example_conf():
+    """Returns the configuration of node 1 of the production cluster, without TLS, passwords and `maxmemory`."""
+    conf = re.search(r"^cat >/etc/kiwi/kiwi.conf <<END\n(.*?)^END$", INSTALL.read_text(), re.S | re.M)[1]
+    conf = re.sub(r"^(\[tls\]|tls|requirepass|token|maxmemory).*\n", "", conf, flags=re.M)
+    return conf.replace("$n", "1").replace("port = 0\n", "port = 6379\n")
 
-    def __init__(self, text):
+
+class Page:
+    """`steps` is [(section, machine, command, [lines shown])]. `conf` is the first block of configuration, if any.
+
+    A section begins at each heading down to the level `depth`.
+    """
+
+    def __init__(self, text, depth=2):
         self.conf = "".join(re.findall(r"```ini\n(.*?)```", text, re.S)[:1])
         self.steps = []
         section = ""
-        for title, block in re.findall(r"^## (.*?)$|^```console\n(.*?)^```$", text, re.S | re.M):
+        for title, block in re.findall(rf"^#{{2,{depth}}} (.*?)$|^```console\n(.*?)^```$", text, re.S | re.M):
             section = title or section
+            if block.startswith("$ "):  # guides_test.py runs the commands for the local cluster.
+                continue
             for line in block.splitlines():
                 prompt = re.match(r"node(\d)\$ (.*)", line)
                 if prompt:
                     self.steps.append((section, int(prompt[1]), prompt[2], []))
                 else:
                     self.steps[-1][3].append(line)
+
+
+def procedure(page, title, depth=2):
+    """Returns the steps of one section of the file `page`, which must have some."""
+    steps = [step for step in Page(page.read_text(), depth).steps if step[0] == title]
+    assert steps, f"{page} has no commands under {title}"
+    return steps
 
 
 class Machines:

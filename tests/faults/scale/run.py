@@ -27,7 +27,7 @@ COLUMNS = ("layout", "step", "time", "longest wait", "memory of a node", "memory
 
 
 class Runbooks:
-    """The procedures of docs/operations.md and docs/guides/shards.md. Faults hit the shard with the large key."""
+    """The procedures of docs/guides/operate.md and docs/guides/shards.md. Faults hit the shard with the large key."""
 
     def __init__(self, deployment, data):
         self.deployment, self.data = deployment, data

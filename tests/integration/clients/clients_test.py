@@ -389,7 +389,7 @@ def test_default_settings_see_no_error_in_planned_changes(start_shards, node_mod
                 server.stop()
                 server.start()
                 cluster.wait_serving()
-                if library == "glide":  # See "Restart a node" in docs/operations.md.
+                if library == "glide":  # See "Restart a node" in docs/guides/operate.md.
                     wait_until("it has reconnected", lambda: b"lib-name=Glide" in server.command("CLIENT", "LIST"))
                 program.work()
         shards.migrate(0, 1, 0, SLOTS // 4)

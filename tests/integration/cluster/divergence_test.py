@@ -1,4 +1,4 @@
-"""A planted divergence is detected, contained and repaired as docs/guides/divergence.md says."""
+"""A planted divergence is detected, contained and repaired as docs/guides/recover.md says."""
 import itertools
 import shutil
 

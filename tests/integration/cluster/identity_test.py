@@ -1,4 +1,4 @@
-"""Only a join token makes a disk a member: bootstrap, cloning, replacing, and the states of docs/operations.md."""
+"""Only a join token makes a disk a member: bootstrap, cloning, replacing, and the states of conditions.md."""
 import re
 import shutil
 

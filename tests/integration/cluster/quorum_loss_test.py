@@ -1,4 +1,4 @@
-"""`kiwi-ctl recover` recovers from the data that the nodes still have, and fences old disks (docs/operations.md)."""
+"""`kiwi-ctl recover` recovers from the data that the nodes still have, and fences old disks (see recover.md)."""
 import os
 import pty
 import re

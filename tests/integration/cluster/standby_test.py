@@ -11,7 +11,7 @@ from testing.cluster import wait_condition
 from testing.ctl import ctl, recover, refusal
 from testing.documents import headings
 from testing.resp import ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import Machines, Page, example_conf, follow
 from testing.shards import raft_address
 from testing.wait import wait_until
 
@@ -45,7 +45,7 @@ def follow_section(machines, title):
 
 @pytest.fixture
 def machines(tmp_path):
-    conf = Page(OPERATIONS.read_text()).conf.replace("initial-members", "standby = no\ninitial-members")
+    conf = example_conf().replace("initial-members", "standby = no\ninitial-members")
     machines = Machines(tmp_path, conf, count=6)
     machines.start_cluster()
     for node in (1, 2, 3):
@@ -84,7 +84,7 @@ def test_the_planned_switch_loses_nothing(machines, chance):
 
 def test_the_planned_switch_with_one_node_in_each_region(tmp_path):
     conf = re.sub(r"(initial-members = [^,]*).*", r"replication-factor = 1\nstandby = no\n\1",
-                  Page(OPERATIONS.read_text()).conf)
+                  example_conf())
     machines = Machines(tmp_path, conf)
     file = tmp_path / "4/etc/kiwi/kiwi.conf"
     file.write_text(re.sub(r"standby = no\n.*\n", GUIDE.conf, file.read_text()))

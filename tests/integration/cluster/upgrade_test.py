@@ -12,22 +12,21 @@ from testing.ctl import ctl, ctl_command, succeeded, try_recover
 from testing.documents import headings, pattern
 from testing.mixed_load import MixedLoad
 from testing.resp import RespError, error_of, ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import OPERATE, Machines, Page, example_conf, follow
 from testing.server import FAULTS, Server
 from testing.shards import Shards, await_migration, migrate_command
 from testing.upgrades import BASE_LEVEL, HOLD, LEVEL, RELEASED_LEVEL, feature_level, next_build, restart_with
 from testing.upgrades import supported_level
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
 PREPARE, UPGRADE, ROLL_BACK, FINALIZE, BLUE_GREEN = headings(
-    GUIDE, "Prepare", "Rolling upgrade", "Roll back", "Finalize the upgrade", "Blue-green upgrade")
+    OPERATE, "Prepare an upgrade", "Rolling upgrade", "Roll back", "Finalize the upgrade", "Blue-green upgrade")
 
 
 def steps_of(section):
     """The guide upgrades from the last release, and these tests from this build."""
-    text = re.sub(rf"(level\S*?(:| = )){LEVEL - 1}\b", rf"\g<1>{LEVEL}", GUIDE.read_text())
-    return [step for step in Page(text).steps if step[0] == section]
+    text = re.sub(rf"(level\S*?(:| = )){LEVEL - 1}\b", rf"\g<1>{LEVEL}", OPERATE.read_text())
+    return [step for step in Page(text, depth=3).steps if step[0] == section]
 
 
 def too_new(level):
@@ -81,7 +80,7 @@ def test_a_new_command_waits_for_the_last_node(cluster, seed):
 
 
 def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
-    machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
+    machines = Machines(tmp_path, example_conf())
     machines.start_cluster()
     servers = list(machines.servers.values())
     builds = {PREPARE: paths.kiwi_server(), UPGRADE: next_build(), ROLL_BACK: paths.kiwi_server()}

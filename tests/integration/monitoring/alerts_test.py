@@ -159,7 +159,7 @@ def drill(cluster, prometheus, fault, expected):
 
 def test_each_alert_and_each_condition_has_a_runbook_and_no_runbook_is_stale(start_node):
     alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
-    anchors = re.findall(r"/guides/troubleshoot\.md#(\w*)", RULES.read_text())
+    anchors = re.findall(r"/guides/conditions\.md#(\w*)", RULES.read_text())
     assert len(anchors) == len(alerts)
     # The rules on conditions compute their anchors, which kiwi_test.yml checks.
     assert [alert for alert, anchor in zip(alerts, anchors) if anchor != alert.lower()] == [
@@ -169,7 +169,7 @@ def test_each_alert_and_each_condition_has_a_runbook_and_no_runbook_is_stale(sta
     conditions = [dict(labels) for _, labels in samples]
     expected = [(f"Severity {each['severity']}", each["name"]) for each in conditions]
     expected += [("Alerts", alert) for alert in alerts]
-    parts = re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", (DOCS / "guides" / "troubleshoot.md").read_text(), re.M | re.S)
+    parts = re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", (DOCS / "guides" / "conditions.md").read_text(), re.M | re.S)
     runbooks = [(part, name) for part, text in parts for name in re.findall(r"^### (.*)$", text, re.M)]
     assert sorted(runbooks) == sorted(expected)
     # The rules and the dashboards name a few conditions themselves.

@@ -1,4 +1,4 @@
-"""A record that crashes, hangs or exhausts the applier is skipped, as docs/guides/poison.md says."""
+"""A record that crashes, hangs or exhausts the applier is skipped, as docs/guides/recover.md says."""
 import contextlib
 import itertools
 import json
@@ -9,18 +9,16 @@ import time
 
 import pytest
 
-from testing import paths
 from testing.cluster import wait_equal
 from testing.ctl import ctl, recover, succeeded
 from testing.exposition import health, scrape, value
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, error_of, ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import RECOVER, Machines, example_conf, follow, procedure
 from testing.server import FIXED_POOLS, LONE_WORKER
 from testing.suites import slow_except
 from testing.wait import join_all, wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "poison.md"
 # With this limit, a hang is recognised after five seconds.
 POISON = {"fault.enabled": "yes", "fault.file-layer": "no", "fault.poison": "yes", "storage.apply-work-limit": 100_000}
 SCRIPT = "redis.call('INCR', 'partial') redis.call('PUBLISH', 'news', 'x') redis.call('SET', 'poison:' .. ARGV[1], 1)"
@@ -381,7 +379,7 @@ def test_an_acknowledged_record_is_not_skipped_without_consent(start_node):
 
 @pytest.mark.parametrize("size", slow_except(1, [1, 3]))
 def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
-    conf = Page(OPERATIONS.read_text()).conf
+    conf = example_conf()
     alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
     machines = Machines(tmp_path, conf if size == 3 else alone)
     for machine in range(1, size + 1):
@@ -397,7 +395,7 @@ def test_the_guide_skips_an_acknowledged_record(tmp_path, size):
     for machine in machines.servers:
         machines.start(machine)
     (position,) = {stuck_at(node) for node in nodes}
-    for section, machine, command, shown in Page(GUIDE.read_text()).steps:
+    for section, machine, command, shown in procedure(RECOVER, "Poison records"):
         follow(machines, section, machine, command.replace("INDEX:RECORD", position),
                [line.replace("INDEX:RECORD", position) for line in shown])
     wait_skipped(nodes, 0)

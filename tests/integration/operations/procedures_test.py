@@ -1,4 +1,4 @@
-"""Runs the procedures of docs/operations.md in random order on one cluster, with passwords, TLS and encryption."""
+"""Runs the procedures for operators in random order on one cluster, with passwords, TLS and encryption."""
 import itertools
 import shutil
 

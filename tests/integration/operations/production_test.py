@@ -13,11 +13,11 @@ import subprocess
 
 from testing import paths
 from testing.cluster import Cluster
-from testing.documents import headings, pattern, run_as_shown
+from testing.documents import pattern, run_as_shown
 from testing.load_balancer import GUIDE, HAPROXY, LoadBalancer
 from testing.ports import free_port
 from testing.resp import Client, as_dict
-from testing.runbook import OPERATIONS, Page
+from testing.runbook import OPERATE, RECOVER, Page, procedure
 from testing.server import Server, Supervisor
 from testing.wait import wait_until
 
@@ -25,7 +25,7 @@ ARCHIVER_UNIT = paths.ROOT / "utils" / "deploy" / "debian" / "kiwi.kiwi-archive.
 # These commands are repeated until they show what the page says.
 LOOKS = ("curl", "promtool", "kiwi-ctl status", "kiwi-ctl check", "kiwi-ctl log", "redis-cli")
 REDIS_CLI = "redis-cli --tls --cacert /etc/kiwi/ca.crt -h 10.0.0.3"
-REPLACE, QUORUM_LOSS = headings(OPERATIONS, "Replace a node", "Quorum loss")
+REPLACE, QUORUM_LOSS = procedure(OPERATE, "Replace a node"), procedure(RECOVER, "Quorum loss")
 SECONDS = 120
 STAND_INS = """
 chown() { :; }
@@ -125,11 +125,10 @@ class Site:
         for machine in self.servers:
             self.profiles[machine] = self.profiles[4]
 
-    def follow_operations(self, title):
-        for section, machine, command, shown in Page(OPERATIONS.read_text()).steps:
-            if section == title:
-                secure = f'--cacert /etc/kiwi/ca.crt -u ":$(cat /etc/kiwi/token)" https://10.0.0.{machine}'
-                self.follow(machine, command.replace("http://127.0.0.1", secure), *shown)
+    def follow_operations(self, steps):
+        for _, machine, command, shown in steps:
+            secure = f'--cacert /etc/kiwi/ca.crt -u ":$(cat /etc/kiwi/token)" https://10.0.0.{machine}'
+            self.follow(machine, command.replace("http://127.0.0.1", secure), *shown)
 
 
 def test_a_newcomer_sets_up_a_secure_cluster_and_repairs_it(tmp_path):

@@ -1,16 +1,18 @@
-"""Follows docs/operations.md: runs its commands one by one and compares what they show."""
+"""Runs the procedures of operate.md, backup.md and recover.md one by one, and compares what their commands show."""
 import re
 
 import pytest
 
 from testing import paths
 from testing.cluster import wait_state
-from testing.documents import headings
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import BACKUP, OPERATE, RECOVER, Machines, Page, example_conf, follow, procedure
 from testing.wait import wait_until
 
-EXAMPLE, QUORUM_LOSS, FULL_DISK, RESTORE = headings(
-    OPERATIONS, "Example cluster", "Quorum loss", "Full disk", "Restore from a backup")
+EXAMPLE, QUORUM_LOSS, FULL_DISK, RESTORE = "Example cluster", "Quorum loss", "Full disk", "Restore from a backup"
+SECTIONS = [(OPERATE, EXAMPLE), (OPERATE, "Restart a node"), (OPERATE, "Add a node"), (OPERATE, "Remove a node"),
+            (OPERATE, "Replace a node"), (BACKUP, "Take a backup"), (OPERATE, FULL_DISK), (OPERATE, "Slow disk"),
+            (RECOVER, QUORUM_LOSS), (BACKUP, RESTORE), (OPERATE, "Change a node's address")]
+STEPS = [step for page, title in SECTIONS for step in procedure(page, title)]
 
 
 def prepare(machines, section):
@@ -29,14 +31,13 @@ def prepare(machines, section):
 
 
 def test_the_runbook_shows_what_its_commands_print(tmp_path):
-    page = Page(OPERATIONS.read_text())
-    machines = Machines(tmp_path, page.conf)
+    machines = Machines(tmp_path, example_conf())
     before = EXAMPLE  # That section creates the cluster.
     for machine in (1, 2, 3):
         machines.start(machine)
     for machine in (1, 2, 3):
         wait_state(machines.servers[machine], "uninitialized")
-    for section, machine, command, shown in page.steps:
+    for section, machine, command, shown in STEPS:
         if section != before:
             print(f"--- {section}", flush=True)
             prepare(machines, section)
@@ -49,6 +50,17 @@ def test_the_runbook_shows_what_its_commands_print(tmp_path):
             machines.ask(2, "FAULT.CLEAR")  # the operator frees space
     assert machines.ask(1, "GET", "before Take a backup") == b"yes"
     assert machines.ask(3, "GET", "before Slow disk") is None, "that was after the backup"
+
+
+@pytest.mark.static
+def test_every_procedure_is_run():
+    """upgrade_test.py, archive_test.py, poison_test.py and salvage_test.py run those that SECTIONS lacks."""
+    found = {(page, step[0]) for page in (OPERATE, BACKUP, RECOVER) for step in Page(page.read_text(), depth=3).steps}
+    assert {title for _, title in found - set(SECTIONS)} == {
+        "Prepare an upgrade", "Rolling upgrade", "Roll back", "Finalize the upgrade", "Blue-green upgrade",
+        "Start the archiver", "Undo a command", "Skip the record manually", "Lift a ban",
+        "1. Stop the nodes and copy their data", "2. Choose the newest data", "3. Drop the key",
+        "4. Restore the result"}
 
 
 @pytest.mark.static

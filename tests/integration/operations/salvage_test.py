@@ -1,23 +1,20 @@
-"""The procedure of docs/guides/salvage.md removes a key that no node can load."""
+"""The procedure of docs/guides/recover.md removes a key that no node can load."""
 import re
 
 import pytest
 
-from testing import paths
 from testing.checkpoints import make_unloadable
 from testing.resp import ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import RECOVER, Machines, Page, example_conf, follow
 from testing.suites import slow_except
 from testing.wait import wait_until
-
-GUIDE = paths.ROOT / "docs" / "guides" / "salvage.md"
 
 
 class Drill:
     """An operator who follows the guide on `size` machines."""
 
     def __init__(self, folder, size):
-        conf = Page(OPERATIONS.read_text()).conf
+        conf = example_conf()
         if size == 1:
             conf = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
         self.machines = Machines(folder, conf)
@@ -35,7 +32,7 @@ class Drill:
             if len(self.ids) == 1 and text.startswith("uninitialized"):
                 return "ok"
             return re.sub("NEWEST", lambda name: self.names[name[0]], text)
-        for section, machine, command, shown in Page(GUIDE.read_text()).steps:
+        for section, machine, command, shown in Page(RECOVER.read_text(), depth=3).steps:
             if section.startswith(sections) and machine in self.ids:
                 follow(self.machines, section, machine, fill(command), list(map(fill, shown)))
 

@@ -1,4 +1,4 @@
-"""`kiwi-ctl top`, the status page and HOTKEYS find large keys, hot keys and busy clients (docs/guides/monitor.md)."""
+"""`kiwi-ctl top`, the status page and HOTKEYS find large keys, hot keys and busy clients (docs/guides/operate.md)."""
 import base64
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""An archive restores the data before any command, or fails clearly (docs/guides/restore.md)."""
+"""An archive restores the data before any command, or fails clearly (docs/guides/backup.md)."""
 import contextlib
 import io
 import os
@@ -9,7 +9,6 @@ import subprocess
 
 import pytest
 
-from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.crc32c import crc32c
 from testing.ctl import ctl, ctl_command, recover, succeeded, try_recover
@@ -18,14 +17,13 @@ from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.ports import free_port
 from testing.resp import encode, error_of, fetch_backup, ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import BACKUP, Machines, example_conf, follow, procedure
 from testing.server import FAULTS, PROCESS_SECONDS, Server
 from testing.suites import slow_except
 from testing.upgrades import HOLD, RELEASED_LEVEL, next_build, supported_level
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
-UNDO, = headings(GUIDE, "Undo a command")
+START, UNDO = headings(BACKUP, "Start the archiver", "Undo a command")
 LAST_BACKUP = "kiwi_last_backup_timestamp_seconds"
 NO_CHECKS = {"raft.checksum-interval-ms": 0}
 FLUSH = "return redis.call('FlushAll')"
@@ -532,12 +530,12 @@ def test_an_encrypted_archive_outlasts_kills_a_rotation_and_a_failover(start_clu
 
 
 def test_the_guide_undoes_a_flush(tmp_path):
-    machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
+    machines = Machines(tmp_path, example_conf())
     machines.start_cluster()
     node = machines.servers[1]
     wait_until("the cluster takes writes", lambda: node.ask("SET", "saved", "yes") == "OK")
     flushed, position = False, ""
-    for section, machine, command, shown in Page(GUIDE.read_text()).steps:
+    for section, machine, command, shown in procedure(BACKUP, START, depth=3) + procedure(BACKUP, UNDO, depth=3):
         if section == UNDO and not flushed:
             flushed = run_pipeline(node, ("SET", "logged", "yes"), ("FLUSHALL",), ("SET", "later", "yes"))
         if command.startswith("kiwi-ctl log"):

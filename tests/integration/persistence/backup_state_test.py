@@ -1,4 +1,4 @@
-"""Every node knows whether the archive restores, however it was broken (docs/guides/restore.md).
+"""Every node knows whether the archive restores, however it was broken (docs/guides/backup.md).
 
 `make verify SUITE=durability` also runs these tests against SeaweedFS.
 """

@@ -1,4 +1,4 @@
-"""Backups and archives work in an S3 bucket, and its failures are reported (docs/guides/object-storage.md)."""
+"""Backups and archives work in an S3 bucket, and its failures are reported (docs/guides/backup.md)."""
 import contextlib
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""Drills replay every period of an archive, and a cluster has only one archive (docs/guides/restore.md)."""
+"""Drills replay every period of an archive, and a cluster has only one archive (docs/guides/backup.md)."""
 import contextlib
 import re
 

@@ -19,7 +19,7 @@ from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
 from testing.ports import free_port
 from testing.replication import follow as follow_as_replica
 from testing.resp import RespError, error_of, info, ok
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import Machines, Page, example_conf, follow
 from testing.server import FAULTS, LOG_ENGINES, Server
 from testing.shards import await_state
 from testing.small_disk import SmallDisk, SmallDiskServer
@@ -349,7 +349,7 @@ class Shells(Machines):
 
 
 def test_the_procedures_of_the_guide_work(tmp_path):
-    conf = Page(OPERATIONS.read_text()).conf
+    conf = example_conf()
     machines = Shells(tmp_path, re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M))
     machines.start(1)
     node = machines.servers[1]

@@ -1,4 +1,4 @@
-"""Backups work on a FUSE mount, which has neither hard links nor RENAME_NOREPLACE (docs/guides/object-storage.md)."""
+"""Backups work on a FUSE mount, which has neither hard links nor RENAME_NOREPLACE (docs/guides/backup.md)."""
 import os
 import subprocess
 

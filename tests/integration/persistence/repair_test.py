@@ -1,6 +1,6 @@
 """Damage to one disk loses no acknowledged write: a member repairs itself, and a single node has all data or refuses.
 
-`make verify SUITE=durability` runs every kind of damage on every kind of file (docs/operations.md, "Damaged files").
+`make verify SUITE=durability` runs every kind of damage on every kind of file (docs/guides/recover.md).
 """
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""`kiwi-ctl restore --match` copies chosen keys into the running cluster (docs/guides/restore.md)."""
+"""`kiwi-ctl restore --match` copies chosen keys into the running cluster (docs/guides/backup.md)."""
 import json
 import os
 

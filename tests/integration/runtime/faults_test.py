@@ -1,4 +1,4 @@
-"""Faults hit the real server, on any node, for a set time (docs/guides/inject-faults.md)."""
+"""Faults hit the real server, on any node, for a set time (docs/guides/faults.md)."""
 import collections
 import os
 import re

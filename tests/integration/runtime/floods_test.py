@@ -1,4 +1,4 @@
-"""An urgent request waits for about one slice of a flood, and no priority starves (docs/guides/runtime.md)."""
+"""An urgent request waits for about one slice of a flood, and no priority starves (docs/guides/sharing.md)."""
 import pytest
 
 from testing.resp import encode, info, ok

@@ -1,4 +1,4 @@
-"""`kiwi-ctl address` reconnects nodes and shards that have moved, and needs no leader (docs/operations.md)."""
+"""`kiwi-ctl address` reconnects nodes and shards that have moved, and needs no leader (docs/guides/operate.md)."""
 import re
 import shutil
 import socket

@@ -1,4 +1,4 @@
-"""One archiver follows all shards, and every command reads their archives as one (docs/guides/restore.md)."""
+"""One archiver follows all shards, and every command reads their archives as one (docs/guides/backup.md)."""
 import os
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""Backs up a sharded cluster, and recovers one of its shards or all (docs/guides/restore.md)."""
+"""Backs up a sharded cluster, and recovers one of its shards or all (docs/guides/backup.md)."""
 import concurrent.futures
 import os
 import re

@@ -6,7 +6,7 @@ from testing import paths
 from testing.ctl import ctl, succeeded
 from testing.events import add_rule
 from testing.ports import free_port
-from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.runbook import Machines, Page, example_conf, follow
 from testing.server import Server
 from testing.shards import start_uninitialized
 
@@ -40,7 +40,7 @@ def add_shard(member, counters, client, args=None):
 
 
 def test_cluster_serves_both_kinds_of_clients_on_its_way_to_shards(tmp_path):
-    machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
+    machines = Machines(tmp_path, example_conf())
     machines.start_cluster()
     follow(machines, "start", 1, "kiwi-ctl status --wait", ["the cluster is healthy"])
     counters = Counters()

@@ -1,10 +1,10 @@
 # Alerts for Prometheus. The names of the scrape jobs begin with "kiwi", one job for each cluster or shard, and the
-# scrape interval is 15 seconds or less. docs/guides/monitor.md explains the setup. Each alert links to its runbook below
+# scrape interval is 15 seconds or less. docs/guides/operate.md explains the setup. Each alert links to its runbook below
 # the external label kiwi_docs, which is the address of Kiwi's docs folder.
 groups:
   - name: kiwi
     rules:
-      # --- Conditions (docs/guides/troubleshoot.md) ---
+      # --- Conditions (docs/guides/conditions.md) ---
 
       # The alert has no label for the condition, so a node that goes from one to the next, or crashes in between,
       # keeps its alert. The other nodes still serve; KiwiClusterDown pages if none does.
@@ -20,7 +20,7 @@ groups:
             | query | sortByLabel "name" }} {{ .Labels.name }}{{ else }} it does not answer{{ end }}
           description: "Clients of this node get errors, or wait. kiwi-ctl status shows the details and the remedy."
           runbook_url: >-
-            {{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#
+            {{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#
             {{- with printf "kiwi_condition{job=%q, instance=%q, severity='unavailable'} == 1" $labels.job $labels.instance
             | query | sortByLabel "name" }}{{ (first .).Labels.name }}{{ else }}kiwinodeunavailable{{ end }}
 
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} is degraded: {{ $labels.name }}"
           description: "One more fault would hurt, or a limit applies. kiwi-ctl status shows the details and the remedy."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#{{ $labels.name }}'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#{{ $labels.name }}'
 
       # The delay leaves time for a rolling restart, during which the files of the nodes differ.
       - alert: KiwiNodeWarning
@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} warns: {{ $labels.name }}"
           description: "The node serves, but its files need attention. kiwi-ctl status shows the details and the remedy."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#{{ $labels.name }}'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#{{ $labels.name }}'
 
       # --- Faults that no single node can see ---
 
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: "All nodes of {{ $labels.job }} are down or unavailable"
           description: "Writes fail or wait on every node. Usually a majority is down, or cannot reach each other."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwiclusterdown'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwiclusterdown'
 
       # Targets that leave service discovery, as pods without an address do, take their series with them, even `up`.
       # The other rules then stay silent.
@@ -69,7 +69,7 @@ groups:
         annotations:
           summary: "All nodes of {{ $labels.job }} have vanished from service discovery"
           description: "The cluster is probably down. If you have removed it on purpose, silence this alert for a day."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwiclustervanished'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwiclustervanished'
 
       # This rule takes over when the previous one has forgotten the last job, or has never seen one.
       - alert: KiwiNotMonitored
@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: "Prometheus has no targets in a job whose name begins with kiwi"
           description: "No other alert can fire. The nodes are gone, or the scrape configuration is wrong."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwinotmonitored'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwinotmonitored'
 
       # The first part spans jobs and generations. The second finds another cluster among the nodes of a job. After a
       # failover, the old leader's last sample counts until the next scrape.
@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: '{{ or $labels.job (printf "Shard %s of cluster %s" $labels.shard $labels.cluster_id) }} has {{ $value }} leaders'
           description: "Each leader may accept writes that the other never sees. Stop the nodes that follow the wrong leader."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwitwoleaders'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwitwoleaders'
 
       # --- Events and trends ---
 
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has skipped a poison record: a command that crashed or hung its nodes"
           description: "The cluster is serving again, and rejects further identical calls."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwipoisonrecordskipped'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwipoisonrecordskipped'
 
       # This rule has no delay, because an automatic repair soon ends the node's condition, but not its cause.
       - alert: KiwiDivergence
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differ from those of other nodes of {{ $labels.job }}"
           description: "The node refuses clients, or all nodes refuse writes."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwidivergence'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwidivergence'
 
       - alert: KiwiDiskDamage
         expr: kiwi_raft_damage_found_total > 0 unless kiwi_raft_damage_found_total == kiwi_raft_damage_found_total offset 1h
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has found a damaged file"
           description: "The node repairs itself. Its log names the file. Check the disk."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwidiskdamage'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwidiskdamage'
 
       - alert: KiwiRepeatedElections
         expr: sum by (job) (increase(kiwi_raft_elections_total[10m])) > 4
@@ -130,7 +130,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} held {{ $value | humanize }} elections in 10 minutes"
           description: "Writes pause during each election. Look for an unstable network, overloaded machines or a slow disk."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwirepeatedelections'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwirepeatedelections'
 
       - alert: KiwiSlowSyncs
         expr: >
@@ -141,7 +141,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a sync of the Raft log takes {{ $value | humanizeDuration }}"
           description: "Writes wait for these syncs."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwislowsyncs'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwislowsyncs'
 
       # A breaker may open and close between two scrapes, which then miss the condition overloaded.
       - alert: KiwiBreakerOpen
@@ -150,7 +150,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has refused requests of priority {{ $labels.priority }}"
           description: "Its circuit breaker opened because too many requests failed or timed out. See kiwi_breaker_failures_total for the reason."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwibreakeropen'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwibreakeropen'
 
       # The condition maxmemory begins at 90 % of the limit, and this rule pages once writes fail. The series appears
       # with the first error, which increase() would miss. A failed scrape must not look like that.
@@ -163,7 +163,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} refuses writes with -OOM"
           description: "The data have reached maxmemory, and no key may be evicted."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwioutofmemory'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwioutofmemory'
 
       - alert: KiwiMemoryPressure
         expr: max by (job, instance) (kiwi_memory_bytes{kind="resident"} / ignoring (kind) kiwi_memory_limit_bytes) > 0.85
@@ -172,7 +172,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory of its machine or container"
           description: "At the limit, the kernel kills the node. The other nodes hold the same data, and may be next."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwimemorypressure'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwimemorypressure'
 
       # A cluster that was never backed up counts from the start of its oldest process.
       - alert: KiwiBackupTooOld
@@ -184,7 +184,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no backup for {{ $value | humanizeDuration }}"
           description: "Replication does not undo mistakes. Check the backup job or kiwi-ctl archive."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwibackuptooold'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwibackuptooold'
 
       - alert: KiwiArchiveUnverified
         expr: >
@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "No restore drill of {{ $labels.job }} has passed for three days"
           description: "The archiver prints why it skips its drills."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwiarchiveunverified'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwiarchiveunverified'
 
       - alert: KiwiAuditLinesLost
         expr: >
@@ -205,7 +205,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log"
           description: "Lines wait in memory, and are dropped when their queue is full. Check the file's disk."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwiauditlineslost'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwiauditlineslost'
 
       - alert: KiwiMigrationsFailing
         expr: sum by (job, shard) (increase(kiwi_shard_migrations_total{result="aborted"}[30m])) >= 3
@@ -213,7 +213,7 @@ groups:
         annotations:
           summary: "Migrations from shard {{ $labels.shard }} ({{ $labels.job }}) fail repeatedly"
           description: "The slots stay where they are. CLUSTER GETSLOTMIGRATIONS on that shard shows why."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwimigrationsfailing'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwimigrationsfailing'
 
       # The offset keeps frequent changes from looking like a lag.
       - alert: KiwiSharedStateBehind
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) has not applied a change to users, functions or settings"
           description: "A revoked password may still work there. The log of the leader of shard 1 has the reason."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwisharedstatebehind'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwisharedstatebehind'
 
       - alert: KiwiShardsInOneJob
         expr: count by (job) (count by (job, shard) (kiwi_shard_info)) > 1
@@ -234,4 +234,4 @@ groups:
         annotations:
           summary: "The job {{ $labels.job }} scrapes {{ $value }} shards"
           description: "The other alerts and the dashboards assume that each job is a single Raft group. Give each shard its own job."
-          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/troubleshoot.md#kiwishardsinonejob'
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwishardsinonejob'
