@@ -17,7 +17,7 @@ from testing.server import Server
 from testing.wait import wait_until
 
 INSTALL, OPERATE, BACKUP, RECOVER = (paths.ROOT / "docs" / "guides" / f"{name}.md"
-                                     for name in ("production", "operate", "backup", "recover"))
+                                     for name in ("install", "operate", "backup", "recover"))
 # These commands are repeated until they print what the page shows, unless they have the flag --wait.
 LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")
 SECONDS = 120
