@@ -148,3 +148,4 @@ def test_document_states_the_expected_totals():
     assert "| {} | {} | {} |".format(*totals("9.1", "standalone"), totals("9.1", "follower")[1]) in document
     assert "| {} | {} | {} | {} |".format(*totals("8.1", "standalone", own_servers=False), totals("8.1", "follower")[1],
                                           totals("8.1", "balanced")[1]) in document
+    assert "passes {1} of the {0} tests".format(*totals("9.1", "standalone")) in (paths.ROOT / "README.md").read_text()

@@ -1,4 +1,4 @@
-# The cluster of docs/guides/first-application.md: three nodes on ports 7001 to 7003 of the loopback interface.
+# The cluster of docs/guides/start.md: three nodes on ports 7001 to 7003 of the loopback interface.
 # Their options are in the extended file, which also has Prometheus and Grafana.
 name: shop
 

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""A shop with expiring sessions, a cache and a queue, which survives a failover (docs/guides/first-application.md)."""
+"""A shop with expiring sessions, a cache and a queue, which survives a failover (docs/guides/start.md)."""
 import argparse
 import collections
 import concurrent.futures

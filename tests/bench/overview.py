@@ -33,8 +33,9 @@ Each zone has a node and clients, which together send 3,000 requests a second, n
 between zones takes 1 ms, and a sync 1 to 2 ms; both are simulated. {peer}'s clients use its primary, since a replica
 may give stale data.
 
-**Route clients to the node of their own zone.** It holds a [read lease](guides/tune.md#read-leases), so it answers most
-reads by itself, and they are still linearizable. The p99 of a GET is then {get_p99[0]:.2f} ms, against {get_p99[1]:.2f}
+**Route clients to the node of their own zone.** It holds a [read lease](guides/capacity.md#read-leases), so it answers
+most reads by itself, and they are still linearizable.
+The p99 of a GET is then {get_p99[0]:.2f} ms, against {get_p99[1]:.2f}
 ms for {peer}. A SET waits until a quorum has synced it and every lease holder has it, whereas {peer} waits only for its
 own disk. A holder that fails pauses writes for up to 160 ms.
 
@@ -87,7 +88,7 @@ every missed target.
   {busy_p99[0]:.1f} ms, against {busy_p99[1]:.1f} ms.
 - **The tail of a full cache.** While pipelined SETs evict from a cache of 1 GB, the p99 is {full_p99[0]:.1f} ms,
   against {full_p99[1]:.1f} ms.
-- **Starts and space with tiering.** In [a separate benchmark](guides/tiering.md#when-it-pays), Kvrocks starts at once,
+- **Starts and space with tiering.** In [a separate benchmark](performance-details.md#tiering), Kvrocks starts at once,
   and needs less memory and disk.
 
 [More measurements](performance-details.md) cover failover times, etcd, shards, hit rates and priorities.

@@ -103,5 +103,14 @@ def test_a_published_run_keeps_the_rounds_of_the_overview_long():
 def test_the_readme_quotes_the_published_run():
     page = (paths.ROOT / "docs" / "performance-results.md").read_text()
     measured = re.findall(r"`three-.*?\|.*?\|.*?\| <br>\**(\d\.\d\d)", page)
-    quoted = re.findall(r"\| (\S+) and (\S+) \| (\S+) and (\S+) \|", (paths.ROOT / "README.md").read_text())
+    quoted = re.findall(r"\| ([\d.]+)" + r" \| ([\d.]+)" * 3, (paths.ROOT / "README.md").read_text())
     assert [ratio for column in (0, 2) for row in quoted for ratio in row[column:column + 2]] == measured != []
+
+
+def test_the_readme_quotes_the_published_latencies():
+    readme, results, details = ((paths.ROOT / name).read_text() for name in (
+        "README.md", "docs/performance-results.md", "docs/performance-details.md"))
+    cells = re.search(r"their zone's node<br>`zones-durable`.*?\|.*?\|(.*?)\|(.*?)\|", results).groups()
+    for request, cell in zip(("GET", "SET"), cells):
+        assert "| {} | {} ms | {} ms |".format(request, *re.findall(r"([\d.]+) \(", cell)) in readme
+    assert "writes resume in " + re.search(r"kill -9 of the leader \| \d+ \| (\d+ ms)", details)[1] in readme

@@ -273,7 +273,7 @@ def test_the_guide_to_the_first_application_works_in_containers(podman, tmp_path
     def await_shop(*lines):
         wait_until(f"the shop prints {lines}", lambda: log.exists() and shows(log.read_text(), lines), SECONDS)
     try:
-        for _, command, shown in steps(first_app.PAGE.read_text()):
+        for _, command, shown in steps(first_app.TUTORIAL):
             if command.startswith("./shop.py"):
                 pid = shell(f"source .env; {command} &>{log} & echo $!")
                 await_shop(*shown)

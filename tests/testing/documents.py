@@ -56,3 +56,16 @@ def headings(page, *titles):
     missing = set(titles) - set(re.findall(r"^#+ (.*)$", page.read_text(), re.M))
     assert not missing, f"{page} has no headings {sorted(missing)}"
     return titles
+
+
+def section(page, title):
+    """Returns the text under the heading `title` of the file `page`, with its subsections.
+
+    Call this at the top level of a module, as `headings`.
+    """
+    text = page.read_text()
+    found = [match for match in re.finditer(r"^```.*?^```$|^(#+) (.*?)$", text, re.S | re.M) if match[1]]
+    heading = next((match for match in found if match[2] == title), None)
+    assert heading, f"{page} has no heading {title}"
+    ends = [match.start() for match in found if match.start() > heading.start() and len(match[1]) <= len(heading[1])]
+    return text[heading.start():min(ends, default=len(text))]

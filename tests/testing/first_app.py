@@ -2,9 +2,10 @@
 import re
 
 from testing import paths
+from testing.documents import section
 
 FOLDER = paths.ROOT / "examples" / "first_app"
-PAGE = paths.ROOT / "docs" / "guides" / "first-application.md"
+TUTORIAL = section(paths.ROOT / "docs" / "guides" / "start.md", "Your first application")
 
 
 def variables():

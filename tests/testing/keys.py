@@ -1,4 +1,4 @@
-"""Master keys for encryption at rest (docs/guides/encryption.md)."""
+"""Master keys for encryption at rest (docs/guides/security.md)."""
 import contextlib
 import hashlib
 import random

@@ -1,4 +1,4 @@
-"""Runs HAProxy before a cluster, with the configuration and the ACL user of docs/guides/production.md."""
+"""Runs HAProxy before a cluster, with the configuration and the ACL user of docs/guides/install.md."""
 import re
 import shlex
 import shutil
@@ -7,18 +7,20 @@ import subprocess
 import tempfile
 
 from testing import certificates, paths
+from testing.documents import section
 from testing.ports import free_port
 from testing.resp import TIMEOUT_SECONDS, Client, ok
 from testing.server import Supervisor
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "production.md"
+GUIDE = paths.ROOT / "docs" / "guides" / "install.md"
+PRODUCTION = section(GUIDE, "Set up a production cluster")
 HAPROXY = shutil.which("haproxy") or "/usr/sbin/haproxy"
 
 
 def create_app_user(server, *more_rules):
     """Creates the guide's user for applications, and returns the environment variables that name it."""
-    rules = re.search(r'acl setuser app on ">[^"]*" (.*)', GUIDE.read_text())[1]
+    rules = re.search(r'acl setuser app on ">[^"]*" (.*)', PRODUCTION)[1]
     ok(server.command("ACL", "SETUSER", "app", "on", ">secret", *shlex.split(rules), *more_rules))
     return {"APP_USER": "app", "APP_PASSWORD": "secret"}
 
@@ -34,7 +36,7 @@ class LoadBalancer:
     def __init__(self, servers, algorithm=None, closes_sessions=True, prefers_first=False, names_clients=False):
         self.servers, self.port, self._status_port = servers, free_port(), free_port()
         self.tls = servers[0].tls
-        text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", GUIDE.read_text(), re.S | re.M)[1]
+        text = re.search(r"haproxy.cfg <<END\n(.*?)^END$", PRODUCTION, re.S | re.M)[1]
         text = re.sub(r"^ *(user|group|server) .*\n| check-ssl ca-file \S+", "", text, flags=re.M)
         text = re.sub(r"bind \S+", f"bind 127.0.0.1:{self.port}", text)
         text = text.replace("global\n", f"global\n  nbthread 1\n  stats socket ipv4@127.0.0.1:{self._status_port}\n")
@@ -47,7 +49,7 @@ class LoadBalancer:
             text = text.replace("default-server ", "default-server send-proxy-v2 ")
         lines = [f"  server node{each.id} 127.0.0.1:{each.port} port {each.metrics_port}" for each in servers]
         if prefers_first:
-            recipe = re.search(r"^```text\n(.*? backup\n)```$", GUIDE.read_text(), re.S | re.M)[1]
+            recipe = re.search(r"^```text\n(.*? backup\n)```$", PRODUCTION, re.S | re.M)[1]
             lines = [re.sub(r"  server node(\d) \S+", lambda server: lines[int(server[1]) - 1], recipe)]
         self._text = text + "\n".join(lines) + "\n"
         self._process = None

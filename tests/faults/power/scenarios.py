@@ -256,7 +256,7 @@ class Rotate(OneNode):
 
 
 class WithKeyFile(OneNode):
-    """A node whose key file loses its power as well. The steps are those of docs/guides/encryption.md."""
+    """A node whose key file loses its power as well. The steps are those of docs/guides/security.md."""
 
     def create_node(self):
         self.key_file = self.new_folder("node1/etc") / "keys"

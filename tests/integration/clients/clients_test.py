@@ -16,6 +16,7 @@ import pytest
 
 from testing import certificates, full_cache, leader_changes, npm, paths
 from testing.cluster import STEADY, Cluster
+from testing.documents import section
 from testing.load_balancer import LoadBalancer, create_app_user
 from testing.ports import free_port
 from testing.relay import Relay
@@ -31,7 +32,8 @@ HERE = pathlib.Path(__file__).resolve().parent
 
 ANSWER_SECONDS = 90
 REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make verify SUITE=applications` installs it.
-RECIPES = paths.ROOT / "docs" / "guides" / "recipes.md"
+LANGGRAPH, SEMANTIC_CACHE, ONCE = (section(paths.ROOT / "docs" / "guides" / "clients.md", title)
+                                   for title in ("LangGraph", "A semantic cache", "Retry safely with ONCE"))
 
 
 @dataclass
@@ -232,10 +234,10 @@ def test_the_validation_suite_of_langgraph_passes_through_a_leader_crash(start_c
     assert suite.returncode == 0
 
 
-def run_recipe(cluster, title, rights, interpreter, prelude="", **options):
+def run_recipe(cluster, recipe, rights, interpreter, prelude="", **options):
     """Runs a recipe's code as the production guide's user, before and after a crash. Returns both outputs."""
     login = create_app_user(cluster.leader(), *rights)
-    code = re.search(rf"^## {title}$.*?^```\w+\n(.*?)^```", RECIPES.read_text(), re.S | re.M)[1]
+    code = re.search(r"^```\w+\n(.*?)^```", recipe, re.S | re.M)[1]
 
     def run():
         address = f"{login['APP_PASSWORD']}@127.0.0.1:{cluster.leader().port}"
@@ -248,7 +250,7 @@ def run_recipe(cluster, title, rights, interpreter, prelude="", **options):
 
 @pytest.mark.suite("applications")
 def test_the_recipe_for_langgraph_continues_its_thread_after_a_crash(cluster, node_modules):
-    assert run_recipe(cluster, "LangGraph", MORE_RIGHTS["langgraph.js"], ["node", "--input-type=module", "-e"],
+    assert run_recipe(cluster, LANGGRAPH, MORE_RIGHTS["langgraph.js"], ["node", "--input-type=module", "-e"],
                       cwd=node_modules.parent) == ("turn 1\n", "turn 2\n")
 
 
@@ -265,7 +267,7 @@ def test_each_search_method_works_or_is_refused(cluster, node_modules, program, 
 @pytest.mark.suite("applications")
 def test_the_recipe_for_a_semantic_cache_asks_the_model_once(cluster):
     prelude = "from redis_vl import embed\ndef ask_model(prompt): print('asked'); return 'Paris'\n"
-    assert run_recipe(cluster, "A semantic cache", (), [REDISVL_PYTHON, "-c"], prelude,
+    assert run_recipe(cluster, SEMANTIC_CACHE, (), [REDISVL_PYTHON, "-c"], prelude,
                       cwd=HERE) == ("asked\nParis\n", "Paris\n")
 
 
@@ -447,10 +449,9 @@ class LosingRelay(Relay):
 
 @pytest.mark.parametrize("language", ["python", pytest.param("js", marks=pytest.mark.slow)])
 def test_an_example_of_once_counts_once_although_its_library_sends_twice(request, node, language):
-    """Runs the examples of ONCE in the failover guide over a connection that breaks before the reply."""
-    guide = (paths.ROOT / "docs" / "guides" / "failover.md").read_text()
+    """Runs the examples of ONCE in the clients' guide over a connection that breaks before the reply."""
     relay = LosingRelay(node.port)
-    code = re.search(rf"```{language}\n(.*?)```", guide, re.S)[1].replace("7001", str(relay.port))
+    code = re.search(rf"```{language}\n(.*?)```", ONCE, re.S)[1].replace("7001", str(relay.port))
     interpreter = ["/usr/bin/python3", "-c"] if language == "python" else ["node", "-e"]
     modules = request.getfixturevalue("node_modules") if language == "js" else ""
     try:

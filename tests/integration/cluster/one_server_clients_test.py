@@ -1,4 +1,4 @@
-"""Connections to different nodes behave as if they had reached one server (docs/guides/failover.md)."""
+"""Connections to different nodes behave as if they had reached one server (docs/guides/clients.md)."""
 import hashlib
 
 import pytest

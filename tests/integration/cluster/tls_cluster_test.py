@@ -1,4 +1,4 @@
-"""TLS between nodes, and the addresses that TLS clients are told. See docs/guides/tls.md."""
+"""TLS between nodes, and the addresses that TLS clients are told. See docs/guides/security.md."""
 import contextlib
 import functools
 import re
@@ -13,7 +13,7 @@ import pytest
 from testing import certificates, paths
 from testing.cluster import STEADY, Cluster, wait_equal, wait_state
 from testing.ctl import ctl, refusal, succeeded
-from testing.documents import headings
+from testing.documents import section
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import Client, as_dict, info, ok
@@ -21,8 +21,7 @@ from testing.server import Server
 from testing.suites import slow_except
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "tls.md"
-TURN_ON, = headings(GUIDE, "Turn TLS on in a running cluster")
+TURN_ON = section(paths.ROOT / "docs" / "guides" / "security.md", "Turn TLS on in a running cluster")
 
 
 class Recorder(Relay):
@@ -280,10 +279,9 @@ def test_a_thousand_stalled_handshakes_cause_no_election(start_cluster):
 
 
 def test_a_running_cluster_turns_tls_on_as_the_guide_says(start_cluster):
-    guide = GUIDE.read_text().split("# " + TURN_ON)[1]
-    files = re.findall(r"```ini\n(.*?)```", guide, re.S)
+    files = re.findall(r"```ini\n(.*?)```", TURN_ON, re.S)
     first, last = (dict(re.findall(r"^(\S+) = (.*)$", text, re.M)) for text in files)
-    commands = [shlex.split(line) for line in re.findall(r"`(CONFIG SET .*?)`", guide)]
+    commands = [shlex.split(line) for line in re.findall(r"`(CONFIG SET .*?)`", TURN_ON)]
     assert len(commands) == 2
     cluster = start_cluster(STEADY | {"raft.secret": SECRET}, tls=False)
     acknowledged = []

@@ -1,4 +1,4 @@
-"""A user who is denied a command of Redis does not get its access through Kiwi's own commands (docs/security.md)."""
+"""A user who is denied a command of Redis does not get its access through Kiwi's own commands."""
 import re
 import subprocess
 

@@ -1,4 +1,4 @@
-"""Nodes hold several times their tier-memory, and no client can tell which values are cold (docs/guides/tiering.md).
+"""Nodes hold several times their tier-memory, and no client can tell which values are cold (docs/guides/capacity.md).
 
 The commands themselves are checked by the matrix's cold conditions, and by any suite under `pytest --cold`.
 """

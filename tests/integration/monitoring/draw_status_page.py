@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""`make docs-pictures`: takes docs/status-page.png, the whole page of the leader during `make demo`."""
+"""`make docs-pictures`: takes docs/status-page.png, the page of the leader before the flood of `make demo`."""
 import pathlib
 import re
 import tempfile
@@ -12,12 +12,11 @@ from testing.demo import Demo
 
 def main():
     with (tempfile.TemporaryDirectory() as folder, chromium() as driver,
-          Demo(pathlib.Path(folder), ports=[7001, 7002, 7003]) as demo):
+          Demo(pathlib.Path(folder), "--seconds=120", ports=[7001, 7002, 7003]) as demo):
         demo.await_text("2. An application runs")
         driver.get(re.search(r"http://\S+", demo.said())[0])
         resize(driver, 2000)
-        demo.await_text("4. The job is marked Low")
-        time.sleep(17)  # By then, the page's percentiles no longer include the previous step.
+        time.sleep(50)  # The charts fill, and the percentiles no longer include the start.
         resize(driver, driver.execute_script("return Math.ceil(document.body.getBoundingClientRect().bottom)"))
         driver.save_screenshot(str(paths.ROOT / "docs" / "status-page.png"))
     print("docs/status-page.png")

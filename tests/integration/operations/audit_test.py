@@ -1,4 +1,4 @@
-"""The audit log records each login, denial and chosen command once, and no secret. See docs/guides/audit.md."""
+"""The audit log records each login, denial and chosen command once, and no secret. See docs/guides/security.md."""
 import json
 import os
 import signal

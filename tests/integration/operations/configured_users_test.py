@@ -1,4 +1,4 @@
-"""Changed users and passwords in the files take effect, and nothing else does (docs/security.md)."""
+"""Changed users and passwords in the files take effect, and nothing else does (docs/guides/security.md)."""
 import contextlib
 
 import pytest

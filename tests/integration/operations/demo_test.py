@@ -7,10 +7,12 @@ import pytest
 
 from testing import paths
 from testing.demo import Demo
+from testing.documents import section
 from testing.ports import free_ctl_ports
 from testing.resp import Client
 from testing.wait import wait_until
 
+GUIDE = section(paths.ROOT / "docs" / "guides" / "start.md", "Watch the demo")
 SHORT = ("--seconds", "0.2")
 EVENTS = [
     r"Open the leader's status page in a browser: http://127\.0\.0\.1:\d+/",
@@ -54,7 +56,7 @@ def test_the_demo_takes_its_steps_in_order_and_leaves_nothing_behind(tmp_path):
     for event in EVENTS:
         assert (found := re.search(event, rest)), event
         rest = rest[found.end():]
-    assert titles_of_summary(demo.said()) == titles_of_summary((paths.ROOT / "README.md").read_text()) != []
+    assert titles_of_summary(demo.said()) == titles_of_summary(GUIDE) != []
     assert processes_in(demo.cwd) == list(demo.cwd.iterdir()) == []
 
 

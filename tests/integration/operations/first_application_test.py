@@ -1,4 +1,4 @@
-"""Follows docs/guides/first-application.md. Local processes with the Compose file's options play the containers."""
+"""Follows the first application of docs/guides/start.md. Local processes play the containers of its Compose file."""
 import collections
 import contextlib
 import os
@@ -13,7 +13,7 @@ import redis
 from testing import paths
 from testing.debian import run
 from testing.documents import shows, steps
-from testing.first_app import FOLDER, PAGE, node_environments, variables
+from testing.first_app import FOLDER, TUTORIAL, node_environments, variables
 from testing.ports import free_port
 from testing.server import Server
 from testing.wait import wait_until
@@ -96,7 +96,7 @@ class Shop:
 
 def test_the_shop_survives_the_kill_of_the_leader(tmp_path):
     compose = Compose()
-    page = re.sub(r":700(\d)", lambda m: f":{compose.nodes['kiwi' + m[1]].port}", PAGE.read_text())
+    page = re.sub(r":700(\d)", lambda m: f":{compose.nodes['kiwi' + m[1]].port}", TUTORIAL)
     after_kill, summary = (block.splitlines() for block in re.findall(r"```text\n(.*?)```", page, re.S))
     with contextlib.ExitStack() as stack:
         for _, command, shown in steps(page):

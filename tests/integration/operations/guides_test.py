@@ -1,8 +1,8 @@
 """Runs the commands of README.md and docs/guides, and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
-redis-server. The first node writes audit.log. The guides to shards and to the cache have clusters of their
-own, and first_application_test.py follows the first application.
+redis-server. The first node writes audit.log. The README, the tour and the guides to shards and to the cache
+have clusters of their own, and first_application_test.py follows the first application.
 """
 import contextlib
 import itertools
@@ -18,17 +18,18 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.ctl import LocalCluster
-from testing.documents import headings, pattern, run_as_shown, steps
+from testing.documents import headings, pattern, run_as_shown, section, steps
 from testing.resp import Client
 from testing.server import FAULTS
 from testing.wait import wait_until
 
 GUIDES = paths.ROOT / "docs" / "guides"
 IMPORT_FILES, = headings(GUIDES / "migrate.md", "Import files")
+TOUR = section(GUIDES / "start.md", "Try each feature")
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "redis-cli -p 7002 raft.status", "sleep 3; redis-cli", "tail")
-WITH_OWN_CLUSTER = ("cache.md", "first-application.md", "shards.md")
+WITH_OWN_CLUSTER = ("cache.md", "shards.md", "start.md")
 SECONDS = 60
 FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end)"
 
@@ -47,7 +48,7 @@ class Reader:
         self.shells = []
 
     def run(self, command, shown=()):
-        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|16003|1710[123])\b",
+        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|1600[123]|1710[123])\b",
                             lambda m: m[1] + str(self.ports.get(int(m[2]), m[2])), command)
         if command.endswith("&"):
             self.shells.append(subprocess.Popen(["bash", "-c", f"exec {translated[:-1]}"], cwd=self.folder,
@@ -61,7 +62,7 @@ class Reader:
             self.redis.expect_exit(0)
         return done.stdout
 
-    def follow(self, page, section, command, shown):
+    def follow(self, page, title, command, shown):
         said = [""]
 
         def agrees():
@@ -70,17 +71,17 @@ class Reader:
         try:
             wait_until("", agrees, SECONDS if command.startswith(LOOKS) else 0, 0.2)
         except TimeoutError:
-            raise AssertionError(f"{page}: {section}: $ {command}: expected {shown}, got {said[0]!r}") from None
+            raise AssertionError(f"{page}: {title}: $ {command}: expected {shown}, got {said[0]!r}") from None
 
-    def prepare(self, section):
+    def prepare(self, title):
         """Sets up the state that the commands of a section expect."""
-        if section.startswith("1. "):
+        if title.startswith("1. "):
             with self.redis.client() as client:
                 client.pipeline([("SET", f"key {i}", i, "EX", 10000) for i in range(1000)])
                 client.command("FUNCTION", "LOAD", FUNCTION)
                 client.command("SAVE")
                 shutil.copy(self.redis.folder / "dump.rdb", self.folder)
-        if section == IMPORT_FILES:  # An alternative to the cutover above.
+        if title == IMPORT_FILES:  # An alternative to the cutover above.
             with Client(self.ports[7001]) as client:
                 client.pipeline([("FLUSHALL",), ("FUNCTION", "FLUSH")])
 
@@ -99,8 +100,8 @@ def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
     ports = {6379: reference.port, 9722: cluster.servers[0].metrics_port}
     ports |= {7001 + i: server.port for i, server in enumerate(cluster.servers)}
     with contextlib.closing(Reader(tmp_path, ports, reference)) as reader:
-        for section, its_steps in itertools.groupby(steps((GUIDES / page).read_text()), key=lambda step: step[0]):
-            reader.prepare(section)
+        for title, its_steps in itertools.groupby(steps((GUIDES / page).read_text()), key=lambda step: step[0]):
+            reader.prepare(title)
             for step in its_steps:
                 reader.follow(page, *step)
 
@@ -115,26 +116,42 @@ def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
             reader.follow("shards.md", *step)
 
 
-def test_the_guide_to_the_cache_shows_what_its_commands_print(tmp_path):
-    text = (GUIDES / "cache.md").read_text()
-    options = re.search(r'^make cluster .*ARGS="(.*)"$', text, re.M)[1].split()
-    with LocalCluster(tmp_path, *options, *(f"--{name}={value}" for name, value in STEADY.items())) as cluster:
-        cluster.killed.add(2)
-        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)))
+@contextlib.contextmanager
+def followed(folder, page, text, *more_options):
+    """Starts the cluster of the `make cluster` in `text`, and runs its steps. Yields the cluster and the reader."""
+    options = re.search(r'^make cluster DIR=\S+ ARGS="(.*)"$', text, re.M)[1].split()
+    options += [*more_options, *(f"--{name}={value}" for name, value in STEADY.items())]
+    with LocalCluster(folder, *options) as cluster:
+        metrics = {16001 + i: port + 9000 for i, port in enumerate(cluster.ports)}
+        reader = Reader(folder, dict(enumerate(cluster.ports, 7001)) | metrics)
         for step in steps(text):
-            reader.follow("cache.md", *step)
+            reader.follow(page, *step)
+        yield cluster, reader
+
+
+def test_the_cache_of_the_guide_shows_what_its_commands_print_and_stays_warm_at_a_crash(tmp_path):
+    with followed(tmp_path, "cache.md", (GUIDES / "cache.md").read_text(), "--fault.enabled=yes") as (cluster, reader):
+        cluster.killed.add(2)
+        for command, shown in (("kiwi-ctl --node 127.0.0.1:7001 transfer 3", "OK"),
+                               ("redis-cli -p 7003 fault.inject crash", "Error: Server closed the connection"),
+                               ("kiwi-ctl --node 127.0.0.1:7001 status", "the cluster is degraded"),
+                               ("redis-cli -p 7002 get page:1", "hello")):
+            reader.follow("cache.md", "a crash of the leader", command, [shown])
 
 
 @pytest.mark.smoke
-def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
-    text = (paths.ROOT / "README.md").read_text()
-    options = re.search(r'^make cluster DIR=\S+ ARGS="(.*)"$', text, re.M)[1].split()
-    with LocalCluster(tmp_path, *options, *(f"--{name}={value}" for name, value in STEADY.items())) as cluster:
+def test_the_tour_works_and_kills_only_the_leader(tmp_path):
+    with followed(tmp_path, "start.md", TOUR) as (cluster, _):
         cluster.killed.add(0)  # The other two nodes must still run at the end.
-        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)) | {16003: cluster.ports[2] + 9000})
-        for step in steps(text):
-            reader.follow("README.md", *step)
         wait_until("node 1 is dead", lambda: "node 1 has exited (killed by signal 9)" in cluster.said())
+
+
+@pytest.mark.smoke
+def test_the_example_of_the_readme_works(tmp_path):
+    text = (paths.ROOT / "README.md").read_text()
+    with followed(tmp_path, "README.md", text) as (_, reader):
+        status_page = re.search(r"`(http://127\S+)`", text)[1]
+        reader.follow("README.md", "the status page", f"curl -s {status_page}", ["…<title>…"])
 
 
 @pytest.mark.static

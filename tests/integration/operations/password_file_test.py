@@ -1,4 +1,4 @@
-"""A changed requirepass-file replaces the default user's password, and nothing else (docs/security.md)."""
+"""A changed requirepass-file replaces the default user's password, and nothing else (docs/guides/security.md)."""
 import contextlib
 
 import pytest

@@ -1,4 +1,4 @@
-"""Follows docs/guides/production.md, and then repairs that cluster as the other guides say.
+"""Sets up the production cluster of docs/guides/install.md, and then repairs it as the other guides say.
 
 Each machine is a folder and a loopback address, with free ports. The commands run in bash as they are written,
 except that the test stands in for systemctl, scp and the owners of files.
@@ -14,7 +14,7 @@ import subprocess
 from testing import paths
 from testing.cluster import Cluster
 from testing.documents import pattern, run_as_shown
-from testing.load_balancer import GUIDE, HAPROXY, LoadBalancer
+from testing.load_balancer import GUIDE, HAPROXY, PRODUCTION, LoadBalancer
 from testing.ports import free_port
 from testing.resp import Client, as_dict
 from testing.runbook import OPERATE, RECOVER, Page, procedure
@@ -115,7 +115,7 @@ class Site:
         return said[0]
 
     def set_up(self):
-        for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```$", GUIDE.read_text(), re.S | re.M):
+        for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```$", PRODUCTION, re.S | re.M):
             if kind == "sh":
                 for machine in re.findall(r"node(\d)", block.splitlines()[0]):
                     self.follow(int(machine), block.replace("\nn=1\n", f"\nn={machine}\n"))

@@ -1,4 +1,4 @@
-"""A trusted load balancer names its clients with the PROXY protocol (docs/guides/production.md)."""
+"""A trusted load balancer names its clients with the PROXY protocol (docs/guides/install.md)."""
 import contextlib
 import socket
 import struct

@@ -1,4 +1,4 @@
-"""TLS on one node: clients, certificates, and the Sentinel and metrics ports. See docs/guides/tls.md."""
+"""TLS on one node: clients, certificates, and the Sentinel and metrics ports. See docs/guides/security.md."""
 import contextlib
 import hmac
 import json

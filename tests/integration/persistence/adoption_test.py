@@ -1,4 +1,4 @@
-"""A node adopts or reports the RDB files and AOFs in its folder. See docs/guides/rdb-files.md."""
+"""A node adopts or reports the RDB files and AOFs in its folder. See docs/guides/migrate.md."""
 import os
 import re
 import shutil

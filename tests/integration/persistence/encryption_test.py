@@ -1,4 +1,4 @@
-"""Encryption at rest hides and protects the data, and survives wrong keys and kills (docs/guides/encryption.md)."""
+"""Encryption at rest hides and protects the data, and survives wrong keys and kills (docs/guides/security.md)."""
 import hashlib
 import itertools
 import os
@@ -15,6 +15,7 @@ from testing.crc32c import crc32c
 from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import damage_file, find_file
 from testing.exposition import scrape, value
+from testing.documents import section
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
 from testing.ports import free_port
 from testing.replication import follow as follow_as_replica
@@ -26,7 +27,7 @@ from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.suites import slow_except
 from testing.wait import wait_until
 
-GUIDE = paths.ROOT / "docs" / "guides" / "encryption.md"
+GUIDE = section(paths.ROOT / "docs" / "guides" / "security.md", "Encryption at rest")
 OLD, NEW = new_key(), new_key()
 KEY_COMMAND = "storage.encryption-key-command"
 
@@ -355,7 +356,7 @@ def test_the_procedures_of_the_guide_work(tmp_path):
     node = machines.servers[1]
     node.wait_ready()
     fill(node)
-    for step in Page(GUIDE.read_text()).steps:
+    for step in Page(GUIDE, depth=3).steps:
         follow(machines, *step)
         node.wait_ready()
         check_filled(node)

@@ -1,4 +1,4 @@
-"""The FT commands check a user's rights on the index that they use, when they use it (docs/security.md)."""
+"""The FT commands check a user's rights on the index that they use, when they use it (docs/guides/security.md)."""
 import json
 
 import pytest

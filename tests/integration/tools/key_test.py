@@ -1,4 +1,4 @@
-"""kiwi-ctl key edits key files durably, and loses no key (docs/guides/encryption.md)."""
+"""kiwi-ctl key edits key files durably, and loses no key (docs/guides/security.md)."""
 import os
 import re
 import subprocess

@@ -23,7 +23,7 @@ shards: 0
 # majority of its pods at once (docs/guides/cache.md). A release cannot change this value.
 cache: false
 
-# Keeps only recently used values in memory, and the others on the pod's disk (docs/guides/tiering.md). maxmemory is then
+# Keeps only recently used values in memory, and the others on the pod's disk (docs/guides/capacity.md). maxmemory is then
 # 2.5 times the memory limit. Turn it off only while the data fit into memory.
 tiering: false
 

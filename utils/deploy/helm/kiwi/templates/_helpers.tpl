@@ -207,13 +207,13 @@ spec:
 {{- end }}
 {{- end }}
 
-{{/* A node that tiers keeps data in half of its memory (docs/guides/tiering.md). */}}
+{{/* A node that tiers keeps data in half of its memory (docs/guides/capacity.md). */}}
 {{- define "kiwi.tierMegabytes" -}}
 {{ divf (include "kiwi.limitMegabytes" . | required "tiering needs resources.limits.memory") 2 | int64 }}
 {{- end }}
 
 {{/* Prints how many megabytes of durable data fit the memory limit, or nothing without a limit. Without tiering, a node
-needs 1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
+needs 1.3 * maxmemory + 500 MB (docs/guides/capacity.md). That leaves little or nothing of a small limit, which gets a quarter. */}}
 {{- define "kiwi.fittingMegabytes" -}}
 {{- if .Values.tiering }}
 {{- mul 5 (include "kiwi.tierMegabytes" .) }}
@@ -229,7 +229,7 @@ needs 1.3 * maxmemory + 500 MB (docs/guides/tune.md). That leaves little or noth
 {{- end }}
 {{- end }}
 
-{{/* A node needs 7 * maxmemory + 1 GB of disk (docs/guides/tune.md), and 2 * maxmemory more for its cold values. */}}
+{{/* A node needs 7 * maxmemory + 1 GB of disk (docs/guides/capacity.md), and 2 * maxmemory more for its cold values. */}}
 {{- define "kiwi.fittingVolume" -}}
 {{ divf (mul (ternary 7 9 (not .Values.tiering)) (include "kiwi.fittingMegabytes" .)) 1024 | ceil | add1 | max 10 }}Gi
 {{- end }}
