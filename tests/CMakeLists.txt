@@ -72,10 +72,9 @@ target_compile_options(slow_sync PRIVATE -fPIC) # Overrides -fPIE, which suits o
 add_subdirectory(faults/chaos)
 add_subdirectory(fuzz)
 add_subdirectory(integration)
-add_subdirectory(sim/identity)
-add_subdirectory(sim/raft)
-add_subdirectory(sim/shards)
+add_subdirectory(sim)
 
 # The programs that `make test` needs.
 add_custom_target(smoke_tests)
-add_dependencies(smoke_tests kiwi-server kiwi-ctl kiwi-sim linearize slow_sync unit_base unit_storage unit_raft)
+add_dependencies(smoke_tests kiwi-server kiwi-ctl kiwi-sim linearize slow_sync unit_base unit_storage unit_raft
+                 mutated_sources)

@@ -4,7 +4,7 @@
 A line that is compiled several times counts once: what any of its compilations ran. Left out are
 lines of a closing brace alone (only destructors run there), branches that only an exception takes
 (every call has one, and nothing here throws), and the branches of checks that end the process
-(KIWI_CHECK, KIWI_DCHECK) and of the deliberate bugs (KIWI_MUTANT), constants in this build.
+(KIWI_CHECK, KIWI_DCHECK).
 """
 import argparse
 import collections
@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-NO_DECISION = re.compile(r"KIWI_D?CHECK|KIWI_MUTANT")
+NO_DECISION = re.compile(r"KIWI_D?CHECK")
 
 
 class File:

@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "raft/core/confchange.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -56,7 +55,7 @@ Core::Core(const CoreOptions& options, const LogReader* log)
       log_(log, options.max_tail_bytes, options.max_tail_entries) {
   // Tokens start at a random number, so that a late answer to a read from before a restart never
   // matches a new read.
-  next_token_ = KIWI_MUTANT(kReadTokenReused) ? 1 : random_.Next();
+  next_token_ = random_.Next();
 }
 
 Status Core::Load(const LogReader& log) {
@@ -98,7 +97,7 @@ Status Core::Load(const LogReader& log) {
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
   const bool may_have_followed = options_.vote_maybe_lost || (term_ > 0 && !LedAloneBefore());
-  if (may_have_followed && !KIWI_MUTANT(kLeaseForgottenAtRestart)) KeepForgottenPromise();
+  if (may_have_followed) KeepForgottenPromise();
   BecomeFollower(term_, kNoNode);
   last_soft_ = SoftState{};
   return Status::Ok();
@@ -269,7 +268,7 @@ void Core::TickLeader() {
   if (Transferring() && ++transfer_elapsed_ >= options_.election_ticks) AbortTransfer();
   if (++election_elapsed_ >= options_.election_ticks) {
     election_elapsed_ = 0;
-    if (options_.check_quorum && !KIWI_MUTANT(kNoCheckQuorum) && !QuorumRecentlyActive()) {
+    if (options_.check_quorum && !QuorumRecentlyActive()) {
       BecomeFollower(term_, kNoNode);
       return;
     }
@@ -311,16 +310,12 @@ void Core::Send(Message message) {
   if (message.term == 0) message.term = term_;
   bool wait = false;
   switch (message.type) {
-    case MessageType::kAppendResponse:
-      wait = !KIWI_MUTANT(kAckBeforePersist);
-      break;
-    case MessageType::kVoteResponse:
-      wait = !KIWI_MUTANT(kVoteBeforePersist);
-      break;
     case MessageType::kHeartbeatResponse:
       // The leader's lease relies on this response, so hold it back until the term is durable.
-      wait = term_ != durable_term_ && !KIWI_MUTANT(kHeartbeatBeforePersist);
+      wait = term_ != durable_term_;
       break;
+    case MessageType::kAppendResponse:
+    case MessageType::kVoteResponse:
     case MessageType::kPreVoteResponse:
     case MessageType::kVote:
       wait = true;
@@ -343,7 +338,6 @@ void Core::ReportUnreachable(NodeId id) {
   Progress* pr = FindProgress(id);
   if (role_ != Role::kLeader || pr == nullptr) return;
   pr->unreachable = true;
-  if (KIWI_MUTANT(kHoldEndsWithLink)) pr->hold_end = 0;
   // Appends in flight are probably lost, so probe for the end of the follower's log.
   if (pr->state == ProgressState::kReplicate) pr->BecomeProbe();
 }
@@ -351,7 +345,6 @@ void Core::ReportUnreachable(NodeId id) {
 void Core::ReportSnapshot(NodeId id, bool success) {
   Progress* pr = FindProgress(id);
   if (role_ != Role::kLeader || pr == nullptr || pr->state != ProgressState::kSnapshot) return;
-  if (KIWI_MUTANT(kSnapshotFailureIgnored)) return;
   if (!success) pr->pending_snapshot = 0;
   pr->BecomeProbe();
   // Wait for the follower to acknowledge the snapshot. If it does not, its next heartbeat response

@@ -2,7 +2,6 @@
 #include <algorithm>
 
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -29,7 +28,6 @@ Status Core::Campaign() {
 }
 
 bool Core::Promotable() const {
-  if (KIWI_MUTANT(kRemovedCampaigns)) return true;
   if (retired_ || state_trust_ != StateTrust::kTrusted) return false;
   return IsVoter(conf_, id()) && !log_.snapshot_pending() && !recovery_;
 }
@@ -37,7 +35,7 @@ bool Core::Promotable() const {
 // True while this node must not vote, because a leader's lease may depend on that (dissertation
 // 6.4.1).
 bool Core::LeaderMayHoldLease() const {
-  if (!options_.check_quorum || KIWI_MUTANT(kLeaseVoteGranted)) return false;
+  if (!options_.check_quorum) return false;
   return role_ == Role::kLeader || now_ < promise_end_;
 }
 
@@ -49,7 +47,6 @@ void Core::HurryElection() {
   // Hurrying is safe only with pre-vote and check-quorum. Without them, a node that has merely lost
   // its own link to the leader would disrupt a healthy cluster.
   if (hurried || !options_.pre_vote || !options_.check_quorum) return;
-  if (KIWI_MUTANT(kLostLinkEndsPromise)) promise_end_ = now_;
   timeout_base_ = std::max(1, options_.election_ticks / kHurriedShare);
   const auto promised = static_cast<int>(std::max(promise_end_, now_) - now_);
   // Wait at least one heartbeat interval: if this process was paused, the leader's next heartbeat
@@ -65,7 +62,7 @@ void Core::Hup(ElectionKind kind) {
   // can outlast the election timeout.
   if (kind != ElectionKind::kTransfer && LeaderMayHoldLease()) return;
   // With an unapplied committed change, this node would count votes by an outdated configuration.
-  if (HasUnappliedCommittedChange() && !KIWI_MUTANT(kCampaignUnappliedChange)) return;
+  if (HasUnappliedCommittedChange()) return;
   StartElection(kind);
 }
 
@@ -74,7 +71,6 @@ void Core::StartElection(ElectionKind kind) {
   ResetForTerm(pre ? term_ : term_ + 1);
   role_ = pre ? Role::kPreCandidate : Role::kCandidate;
   if (!pre) vote_ = id();
-  if (pre && KIWI_MUTANT(kPreVoteBumpsTerm)) ++term_;
   forced_election_ = kind == ElectionKind::kTransfer;
 
   std::vector<NodeId> voters = conf_.voters;
@@ -94,7 +90,7 @@ void Core::StartElection(ElectionKind kind) {
     AttachCommitIndex(&m);
     Send(std::move(m));
   }
-  if (pre || KIWI_MUTANT(kSelfVoteBeforePersist)) {
+  if (pre) {
     RecordVote(id(), true);
     CountVotes();
   }
@@ -135,9 +131,8 @@ void Core::HandleVote(const Message& m) {
   LearnCommit(m);
   const bool pre = m.type == MessageType::kPreVote;
   const bool free = vote_ == kNoNode && leader_ == kNoNode;
-  bool may = free || (!pre && vote_ == m.from) || (pre && m.term > term_) ||
-             (pre && vote_ == m.from && leader_ == kNoNode);
-  if (KIWI_MUTANT(kVoteTwice) && role_ != Role::kLeader) may = true;
+  const bool may = free || (!pre && vote_ == m.from) || (pre && m.term > term_) ||
+                   (pre && vote_ == m.from && leader_ == kNoNode);
   // A recovering node may have lost entries, so comparing logs proves nothing. It votes only for a
   // candidate that belongs to every quorum, because such a candidate has all committed entries.
   const bool grant = may && (recovery_ ? m.in_every_quorum : log_.IsUpToDate(m.index, m.log_term));
@@ -217,7 +212,7 @@ Status Core::StartTransfer(NodeId target) {
 // The election of a transfer ignores promises, so it must wait until no follower has a read lease.
 void Core::ContinueTransfer() {
   Progress* const pr = FindProgress(transferee_);
-  if (pr == nullptr || (!LeasesDrained() && !KIWI_MUTANT(kTransferUndrained))) return;
+  if (pr == nullptr || !LeasesDrained()) return;
   if (pr->match == log_.LastIndex()) return SendTimeoutNow(transferee_);
   pr->probe_sent = false;
   appends_wanted_ = true;

@@ -4,7 +4,6 @@
 
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -20,20 +19,17 @@ Result<ProposeResult> Core::ProposeConfChange(const ConfChange& change) {
   if (transferee_ != kNoNode) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
-  if (!KIWI_MUTANT(kTwoConfChanges)) {
-    // Refuse changes until an entry of this term is committed. Before that, a change from an
-    // earlier term could still be either committed or lost (the single-server change bug found in
-    // 2015).
-    if (!committed_in_term_) {
-      return Status(StatusCode::kBusy, "the leader has committed nothing in its term yet");
-    }
-    if (!conf_entries_.empty()) {
-      return Status(StatusCode::kBusy, "another membership change is pending");
-    }
+  // Refuse changes until an entry of this term is committed. Before that, a change from an earlier
+  // term could still be either committed or lost (the single-server change bug found in 2015).
+  if (!committed_in_term_) {
+    return Status(StatusCode::kBusy, "the leader has committed nothing in its term yet");
+  }
+  if (!conf_entries_.empty()) {
+    return Status(StatusCode::kBusy, "another membership change is pending");
   }
   if (auto next = NextMembership(conf_, change); !next.ok()) return next.status();
   // A read lease relies on the promises of this configuration's quorum.
-  if (!LeasesDrained() && !KIWI_MUTANT(kChangeUndrained)) {
+  if (!LeasesDrained()) {
     drain_end_ = hold_end_ + static_cast<uint64_t>(options_.election_ticks);
     return Status(StatusCode::kBusy, "the read leases of followers have not expired yet");
   }
@@ -73,7 +69,7 @@ void Core::SetConf(Membership conf) {
     const Member* const before = conf_.Find(pr.id);
     const Member* const after = conf.Find(pr.id);
     return before != nullptr && after != nullptr && before->disk_id != 0 &&
-           before->disk_id != after->disk_id && !KIWI_MUTANT(kNewLogKeepsProgress);
+           before->disk_id != after->disk_id;
   });
   conf_ = std::move(conf);
   conf_changed_ = true;
@@ -96,10 +92,6 @@ void Core::RebuildProgress() {
   next.reserve(members.size());
   for (NodeId node : members) {
     Progress* known = FindProgress(node);
-    if (KIWI_MUTANT(kPromotionForgetsProgress) && known != nullptr && known->learner &&
-        IsVoter(conf_, node)) {
-      known = nullptr;
-    }
     if (known != nullptr) {
       next.push_back(std::move(*known));
     } else {
@@ -117,7 +109,7 @@ void Core::RebuildProgress() {
 
 void Core::AfterConfChange() {
   if (role_ != Role::kLeader) return;
-  if (!IsVoter(conf_, id()) && !KIWI_MUTANT(kRemovedLeaderStays)) {
+  if (!IsVoter(conf_, id())) {
     BecomeFollower(term_, kNoNode);
     return;
   }
@@ -134,8 +126,7 @@ bool Core::MayAppendChange() const {
 }
 
 void Core::MaybeAppendOwnChange() {
-  if (conf_.auto_leave && MayAppendChange() && !KIWI_MUTANT(kNoAutoLeave))
-    AppendOwn(EntryType::kConfChange, Encoded({}));
+  if (conf_.auto_leave && MayAppendChange()) AppendOwn(EntryType::kConfChange, Encoded({}));
 }
 
 // In a cluster of two voters, appends a no-op membership change after the voters have changed. A

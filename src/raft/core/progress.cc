@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include "raft/core/mutants.h"
-
 namespace kiwi::raft {
 
 void Inflights::Add(LogIndex last, uint64_t bytes) {
@@ -12,12 +10,11 @@ void Inflights::Add(LogIndex last, uint64_t bytes) {
 }
 
 void Inflights::FreeUpTo(LogIndex index) {
-  if (KIWI_MUTANT(kInflightNeverFreed)) return;
   while (!appends_.empty() && appends_.front().last <= index) FreeFirst();
 }
 
 void Inflights::FreeFirst() {
-  if (appends_.empty() || KIWI_MUTANT(kInflightNeverFreed)) return;
+  if (appends_.empty()) return;
   bytes_ -= appends_.front().bytes;
   appends_.pop_front();
 }
@@ -70,10 +67,6 @@ bool Progress::OnAck(LogIndex index) {
 }
 
 bool Progress::OnReject(LogIndex rejected, LogIndex hint) {
-  if (KIWI_MUTANT(kOldRejection)) {
-    next = std::max<LogIndex>(1, std::min(rejected, hint + 1));
-    return true;
-  }
   if (state == ProgressState::kSnapshot) return false;
   if (state == ProgressState::kReplicate) {
     if (rejected <= match) return false;

@@ -5,8 +5,6 @@
 #include <limits>
 #include <vector>
 
-#include "raft/core/mutants.h"
-
 namespace kiwi::raft {
 
 uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(NodeId)> value) {
@@ -22,9 +20,7 @@ uint64_t MajorityValue(std::span<const NodeId> voters, FunctionRef<uint64_t(Node
   }
   for (size_t i = 0; i < voters.size(); ++i) values[i] = value(voters[i]);
   std::sort(values.begin(), values.end());
-  size_t majority = Majority(voters.size());
-  if (KIWI_MUTANT(kCommitMinority)) majority = (voters.size() + 1) / 2;
-  return values[voters.size() - majority];
+  return values[voters.size() - Majority(voters.size())];
 }
 
 VoteResult MajorityVote(std::span<const NodeId> voters, FunctionRef<Vote(NodeId)> vote) {
@@ -43,13 +39,13 @@ VoteResult MajorityVote(std::span<const NodeId> voters, FunctionRef<Vote(NodeId)
 
 uint64_t QuorumValue(const Membership& conf, FunctionRef<uint64_t(NodeId)> value) {
   const uint64_t incoming = MajorityValue(conf.voters, value);
-  if (conf.voters_outgoing.empty() || KIWI_MUTANT(kJointUsesNewOnly)) return incoming;
+  if (conf.voters_outgoing.empty()) return incoming;
   return std::min(incoming, MajorityValue(conf.voters_outgoing, value));
 }
 
 VoteResult QuorumVote(const Membership& conf, FunctionRef<Vote(NodeId)> vote) {
   const VoteResult incoming = MajorityVote(conf.voters, vote);
-  if (conf.voters_outgoing.empty() || KIWI_MUTANT(kJointUsesNewOnly)) return incoming;
+  if (conf.voters_outgoing.empty()) return incoming;
   const VoteResult outgoing = MajorityVote(conf.voters_outgoing, vote);
   if (incoming == outgoing) return incoming;
   if (incoming == VoteResult::kLost || outgoing == VoteResult::kLost) return VoteResult::kLost;

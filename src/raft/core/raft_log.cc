@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 
@@ -38,8 +37,6 @@ std::optional<Term> RaftLog::TermAt(LogIndex index) const {
 bool RaftLog::Matches(LogIndex index, Term term) const { return TermAt(index) == term; }
 
 bool RaftLog::IsUpToDate(LogIndex index, Term term) const {
-  if (KIWI_MUTANT(kVoteIgnoresLog)) return true;
-  if (KIWI_MUTANT(kVoteByLength)) return index >= LastIndex();
   return term > last_term_ || (term == last_term_ && index >= LastIndex());
 }
 
@@ -78,7 +75,6 @@ void RaftLog::TruncateFrom(LogIndex index) {
   last_term_ = *term;
   next_persist_ = std::min(next_persist_, index);
   persisted_ = std::min(persisted_, index - 1);
-  if (KIWI_MUTANT(kPersistAba)) return;
   for (size_t i = 0; i < batches_.size(); ++i) {
     batches_[i].last = std::min(batches_[i].last, index - 1);
   }
@@ -158,8 +154,7 @@ void RaftLog::OnPersisted(uint64_t number) {
 }
 
 void RaftLog::TrimTail(LogIndex commit) {
-  const LogIndex durable = KIWI_MUTANT(kTailForgetsUndurable) ? commit : persisted_;
-  const LogIndex keep_from = std::min(durable, commit) + 1;
+  const LogIndex keep_from = std::min(persisted_, commit) + 1;
   while (!tail_.empty() && offset_ < keep_from && !pending_snapshot_ &&
          (tail_bytes_ > max_tail_bytes_ || tail_.size() > max_tail_entries_)) {
     tail_bytes_ -= tail_.front().bytes().size();

@@ -11,16 +11,11 @@
 #include <algorithm>
 
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
 
 constexpr size_t kMaxPendingReads = 1 << 16;
-
-uint64_t ShortestTickUs(const CoreOptions& options) {
-  return KIWI_MUTANT(kPromiseIgnoresSkew) ? options.tick_ms * 1000 : options.shortest_tick_us();
-}
 
 }  // namespace
 
@@ -54,18 +49,17 @@ Result<uint64_t> Core::ReadIndex(bool wants_lease) {
 void Core::AddRead(PendingRead read) {
   // Defer the read until this term commits an entry. Before that, commit_ may lack entries that
   // earlier leaders committed.
-  if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) {
+  if (!committed_in_term_) {
     early_reads_.push_back(read);
     return;
   }
   read.index = commit_;
-  if (votes_alone() || KIWI_MUTANT(kReadWithoutQuorum)) {
+  if (votes_alone()) {
     AnswerRead(read);
     return;
   }
   read.round = round_ + 1;
   round_wanted_ = true;
-  if (KIWI_MUTANT(kReadOldRound) && round_ > 0) read.round = round_;
   reads_.push_back(read);
 }
 
@@ -81,7 +75,7 @@ void Core::AnswerRead(const PendingRead& read, uint64_t lease_ms) {
   m.context = read.token;
   m.promise_ms = lease_ms;
   // Not only from the feature level of receipts on, because a follower may reach that level first.
-  if (lease_ms != 0 && !KIWI_MUTANT(kGrantTrustsOldReceipt)) m.commit = log_.LastIndex();
+  if (lease_ms != 0) m.commit = log_.LastIndex();
   Send(std::move(m));
 }
 
@@ -123,13 +117,12 @@ void Core::OnRoundAnswered() {
 uint64_t Core::Promise() {
   const auto ticks = static_cast<uint64_t>(options_.election_ticks);
   promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // +1: the next tick may be imminent.
-  return std::min(ticks * ShortestTickUs(options_) / 1000, kPromiseMsMax);
+  return std::min(ticks * options_.shortest_tick_us() / 1000, kPromiseMsMax);
 }
 
 void Core::KeepForgottenPromise() {
-  const uint64_t tick_us = ShortestTickUs(options_);
-  uint64_t ticks = (kPromiseMsMax * 1000 + tick_us - 1) / tick_us;
-  if (KIWI_MUTANT(kRestartByOwnTimeout)) ticks = static_cast<uint64_t>(options_.election_ticks);
+  const uint64_t tick_us = options_.shortest_tick_us();
+  const uint64_t ticks = (kPromiseMsMax * 1000 + tick_us - 1) / tick_us;
   promise_end_ = now_ + ticks + 1;
 }
 
@@ -139,18 +132,15 @@ void Core::NotePromise(Progress& pr, const Message& response) {
   // Ignore the follower's promise if this leader no longer knows when it sent the round, because
   // the round is too old or was sent before a membership change.
   if (rounds == 0) return;
-  const uint64_t sent = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_[rounds - 1].tick;
-  uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
-  if (KIWI_MUTANT(kLeaseByOwnTimeout))
-    ticks = options_.election_ticks * (100 - 2 * options_.clock_drift_percent) / 100 - 1;
+  const uint64_t sent = sent_rounds_[rounds - 1].tick;
+  const uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
   pr.promise_end = std::max(pr.promise_end, sent + ticks);
 }
 
 // Converts `promise_ms` to ticks, rounding down so that they last no longer in real time even if
 // this node's clock is slow.
 uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
-  const int drift = KIWI_MUTANT(kLeaseIgnoresSkew) ? 0 : options_.clock_drift_percent;
-  return promise_ms * static_cast<uint64_t>(100 - drift) /
+  return promise_ms * static_cast<uint64_t>(100 - options_.clock_drift_percent) /
          static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
@@ -169,10 +159,10 @@ void Core::CommitAlone() {
 uint64_t Core::LeaseEndTick() const {
   if (committed_alone_ == conf_.index) return kNoLimit;
   if (role_ != Role::kLeader) return 0;
-  if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) return 0;
+  if (!committed_in_term_) return 0;
   if (votes_alone()) return kNoLimit;
   if (!options_.check_quorum) return 0;
-  if (lease_void_ && !KIWI_MUTANT(kLeaseSurvivesTransfer)) return 0;
+  if (lease_void_) return 0;
   return lease_end_;
 }
 
@@ -211,8 +201,6 @@ void Core::HandleReadIndex(const Message& m) {
   const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
   if (Progress* const pr = FindProgress(m.from)) NoteAwaitsCommit(*pr, true, m.index);
   if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read, GrantLease(m));
-  if (KIWI_MUTANT(kGrantAfterTimeoutNow) && lease_void_ && now_ < lease_end_)
-    return AnswerRead(read, GrantLease(m));
   AddRead(read);
 }
 

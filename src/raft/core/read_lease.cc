@@ -18,7 +18,6 @@
 #include <utility>
 
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 
@@ -28,19 +27,16 @@ uint64_t Core::GrantLease(const Message& request) {
   Progress* const pr = FindProgress(request.from);
   if (pr == nullptr || !MayGrantLease(*pr)) return 0;
   // The current tick may be almost over, so it counts for neither the grant nor the hold.
-  const uint64_t ticks_left = lease_end_ - now_ - (KIWI_MUTANT(kGrantCountsTick) ? 0 : 1);
-  uint64_t ms = std::min(request.promise_ms, kReadLeaseMsMax);
-  if (!KIWI_MUTANT(kGrantOutlastsLeader))
-    ms = std::min(ms, ticks_left * options_.shortest_tick_us() / 1000);
+  const uint64_t ticks_left = lease_end_ - now_ - 1;
+  const uint64_t tick_us = options_.shortest_tick_us();
+  const uint64_t ms = std::min({request.promise_ms, kReadLeaseMsMax, ticks_left * tick_us / 1000});
   if (ms == 0) return 0;
 
-  const uint64_t tick_us =
-      KIWI_MUTANT(kHoldIgnoresSkew) ? options_.tick_ms * 1000 : options_.shortest_tick_us();
-  const uint64_t ticks = (ms * 1000 + (KIWI_MUTANT(kHoldRoundsDown) ? 0 : tick_us - 1)) / tick_us;
+  const uint64_t ticks = (ms * 1000 + tick_us - 1) / tick_us;
   pr->hold_end = std::max(pr->hold_end, now_ + ticks + 1);
   hold_end_ = std::max(hold_end_, pr->hold_end);
   // This node is part of the quorum behind its own lease, even after it has stepped down.
-  if (!KIWI_MUTANT(kGrantorVotes)) promise_end_ = std::max(promise_end_, hold_end_);
+  promise_end_ = std::max(promise_end_, hold_end_);
   return ms;
 }
 
@@ -49,16 +45,15 @@ bool Core::MayGrantLease(const Progress& pr) const {
                         !conf_.voters_outgoing.empty() || VotersUnconfirmed();
   if (changing || transferee_ != kNoNode) return false;
   // A sole voter does not keep its promises across a restart, so its learners get no leases.
-  if (pr.learner && !KIWI_MUTANT(kGrantToLearner)) return false;
+  if (pr.learner) return false;
   // A follower that takes no entries, but renews its lease, would stop all writes.
-  return KIWI_MUTANT(kRenewsLaggard) ||
-         (pr.state == ProgressState::kReplicate && pr.match >= earlier_quorum_.back());
+  return pr.state == ProgressState::kReplicate && pr.match >= earlier_quorum_.back();
 }
 
 // Returns the part of the quorum's log that all holders have too.
 LogIndex Core::HoldBack(LogIndex quorum_index) {
   held_commit_ = {};
-  if (LeasesDrained() || KIWI_MUTANT(kCommitIgnoresHolder)) return quorum_index;
+  if (LeasesDrained()) return quorum_index;
   LogIndex index = quorum_index;
   for (const Progress& pr : progress_) {
     if (now_ >= pr.hold_end || pr.marked() >= index) continue;
@@ -87,7 +82,7 @@ void Core::HandleReceipt(const Message& m) {
 void Core::TickHolds() {
   earlier_quorum_ = {QuorumIndex(), earlier_quorum_.front()};
   if (LeasesDrained()) return;
-  if (!KIWI_MUTANT(kNoCommitAtExpiry)) MaybeCommit();
+  MaybeCommit();
   if (now_ < hold_end_) return;
   hold_end_ = 0;
   ContinueTransfer();
@@ -100,8 +95,8 @@ bool Core::MayHoldLease() const {
 
 // Converts a grant to this node's clock, which may be slow.
 int64_t Core::HeldLeaseNs(uint64_t granted_ms) const {
-  const int drift = KIWI_MUTANT(kHolderIgnoresSkew) ? 0 : options_.clock_drift_percent;
-  return static_cast<int64_t>(std::min(granted_ms, kReadLeaseMsMax)) * 10'000 * (100 - drift);
+  return static_cast<int64_t>(std::min(granted_ms, kReadLeaseMsMax)) * 10'000 *
+         (100 - options_.clock_drift_percent);
 }
 
 }  // namespace kiwi::raft

@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "raft/core/core.h"
 #include "raft/core/invariants.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -38,7 +37,7 @@ bool Core::HardStateChanged() const {
 LogIndex Core::ApplicableIndex() const {
   if (!error_.ok() || fetching_ || ReplacesState()) return handed_out_;
   if (!applying_.empty() && applying_bytes_ >= options_.max_committed_bytes) return handed_out_;
-  return KIWI_MUTANT(kApplyBeforePersist) ? commit_ : std::min(commit_, log_.persisted());
+  return std::min(commit_, log_.persisted());
 }
 
 bool Core::HasReady() const {
@@ -68,7 +67,6 @@ void Core::TakeReady(Ready* out) {
     persists = true;
     last_hard_ = {term_, vote_, commit_};
     ready.hard_state = last_hard_;
-    if (KIWI_MUTANT(kVoteNotPersisted)) ready.hard_state->vote = kNoNode;
   }
   conf_changed_ = false;
   if (log_.HasUnpersisted()) {
@@ -135,7 +133,7 @@ void Core::OnPersisted(uint64_t ready_number) {
 }
 
 void Core::OnEntriesFetched() {
-  if (!KIWI_MUTANT(kFetchForgotten)) fetching_ = false;
+  fetching_ = false;
   appends_wanted_ |= role_ == Role::kLeader && progress_.size() > 1;
 }
 

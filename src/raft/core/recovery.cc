@@ -25,13 +25,10 @@
 #include <algorithm>
 
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 
 void Core::StartRecovery(bool vote_lost) {
-  if (KIWI_MUTANT(kLostLogTrusted)) return;
-  if (KIWI_MUTANT(kLostTermTrusted)) vote_lost = false;
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
@@ -48,8 +45,7 @@ LogIndex Core::last_change_index() const {
 // Each heartbeat names the last entry that this node has acknowledged. If the log lacks that entry,
 // the disk was silently rolled back and may have lost a vote as well, so this starts a recovery.
 void Core::DetectLostEntries(const Message& heartbeat) {
-  if (recovery_ || diverged() || heartbeat.index <= commit_ || KIWI_MUTANT(kLostLogUnnoticed))
-    return;
+  if (recovery_ || diverged() || heartbeat.index <= commit_) return;
   const bool present = heartbeat.log_term == 0 ? heartbeat.index <= log_.LastIndex()
                                                : log_.Matches(heartbeat.index, heartbeat.log_term);
   if (!present) StartRecovery(/*vote_lost=*/true);
@@ -97,7 +93,7 @@ bool Core::PassBarrier(Progress& pr, const Message& request) {
     pr.recovery_nonce = request.context;
     pr.barrier = AppendOwn(EntryType::kNormal, nullptr);
   }
-  if (!request.vote_lost || InEveryQuorum() || KIWI_MUTANT(kRecoveryWithoutBarrier)) return true;
+  if (!request.vote_lost || InEveryQuorum()) return true;
   return commit_ >= pr.barrier;
 }
 
@@ -136,7 +132,6 @@ void Core::MaybeFinishRecovery() {
 // case when this node is one of exactly two voters, unless another node may be using a different
 // voter set: either the previous set (voters_term != 0), or the set from a pending change.
 bool Core::InEveryQuorum() const {
-  if (KIWI_MUTANT(kAnyNodeInEveryQuorum)) return true;
   const bool change_pending = !conf_entries_.empty() && conf_entries_.back() > conf_.index;
   return HasTwoVoters(conf_) && conf_.voters_term == 0 && !change_pending;
 }

@@ -4,13 +4,12 @@
 
 #include "base/check.h"
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 
 Status Core::CanPropose(uint64_t bytes) const {
   if (role_ != Role::kLeader) return Status(StatusCode::kNotLeader, "this node does not lead");
-  if (Transferring() && !KIWI_MUTANT(kProposeDuringTransfer)) {
+  if (Transferring()) {
     return Status(StatusCode::kNotLeader, "the leadership is being transferred");
   }
   // If no bytes are uncommitted, accept a proposal of any size. Otherwise a proposal larger than
@@ -33,38 +32,28 @@ LogIndex Core::AppendOwn(EntryType type, Payload data) {
   if (data) uncommitted_bytes_ += data->size();
   log_.Append({.term = term_, .index = index, .type = type, .data = std::move(data)});
   appends_wanted_ |= progress_.size() > 1;
-  if (KIWI_MUTANT(kSelfAckBeforePersist)) AckOwnLog();
   return index;
 }
 
 // Counts the leader's own durable entries towards the commit index.
 void Core::AckOwnLog() {
   Progress* self = FindProgress(id());
-  if (self == nullptr) return;
-  const LogIndex acked = KIWI_MUTANT(kSelfAckBeforePersist) ? log_.LastIndex() : log_.persisted();
-  if (self->OnAck(acked)) MaybeCommit();
+  if (self != nullptr && self->OnAck(log_.persisted())) MaybeCommit();
 }
 
 // Returns the highest index that a quorum has acknowledged.
 LogIndex Core::QuorumIndex() {
-  const auto match = [this](NodeId node) {
+  return QuorumValue(conf_, [this](NodeId node) {
     const Progress* pr = FindProgress(node);
-    return pr == nullptr ? 0 : KIWI_MUTANT(kReceiptCounts) ? pr->marked() : pr->match;
-  };
-  LogIndex index = QuorumValue(conf_, match);
-  if (KIWI_MUTANT(kLearnerCounts)) {
-    Membership all = conf_;
-    all.voters.insert(all.voters.end(), conf_.learners.begin(), conf_.learners.end());
-    index = QuorumValue(all, match);
-  }
-  return index;
+    return pr == nullptr ? 0 : pr->match;
+  });
 }
 
 bool Core::MaybeCommit() {
   const LogIndex index = HoldBack(QuorumIndex());
   if (index <= commit_) return false;
   // Only entries of the current term commit by counting replicas (3.6.2, Figure 8).
-  if (!log_.Matches(index, term_) && !KIWI_MUTANT(kCommitOldTerm)) return false;
+  if (!log_.Matches(index, term_)) return false;
   CommitTo(index);
   return true;
 }
@@ -74,7 +63,7 @@ void Core::CommitTo(LogIndex index) {
   if (role_ == Role::kLeader) {
     // uncommitted_bytes_ counts only entries of this term.
     for (LogIndex i = std::max(commit_ + 1, own_from_); i <= index; ++i) {
-      if (!KIWI_MUTANT(kUncommittedNeverFreed)) uncommitted_bytes_ -= log_.BytesInTail(i);
+      uncommitted_bytes_ -= log_.BytesInTail(i);
     }
     appends_wanted_ |= progress_.size() > 1;
   }
@@ -105,7 +94,7 @@ void Core::FlushAppends() {
 // heartbeat does.
 void Core::SendCommit(Progress& pr) {
   const LogIndex commit = std::min(commit_, pr.next - 1);
-  if (commit <= pr.sent_commit || pr.diverged || KIWI_MUTANT(kNoticeNeverSent)) return;
+  if (commit <= pr.sent_commit || pr.diverged) return;
   pr.sent_commit = commit;
   Message m;
   m.type = MessageType::kCommit;
@@ -211,7 +200,7 @@ LogIndex Core::SnapshotWanted() const {
 
 bool Core::NeedsSnapshot(NodeId follower, LogIndex commit) const {
   const auto pr = std::ranges::find(progress_, follower, &Progress::id);
-  if (pr == progress_.end() || KIWI_MUTANT(kForwardOfLaggardAccepted)) return false;
+  if (pr == progress_.end()) return false;
   // The follower's acknowledgement of the snapshot may have overtaken its report of `commit`.
   if (commit < pr->last_snapshot) return true;
   const LogIndex sent = pr->state == ProgressState::kReplicate ? pr->next - 1 : pr->match;
@@ -227,7 +216,7 @@ void Core::SendHeartbeats() {
     m.index = pr.match;
     m.log_term = log_.TermAt(pr.match).value_or(0);
     // Cap the commit index at the match index, because the follower's log may differ beyond it.
-    m.commit = KIWI_MUTANT(kHeartbeatCommitUnbounded) ? commit_ : std::min(commit_, pr.match);
+    m.commit = std::min(commit_, pr.match);
     m.context = round_;
     m.compacted = log_.FirstIndex() - 1;
     Send(std::move(m));
@@ -251,8 +240,7 @@ void Core::AppendEntries(Message& m) {
     NoteMatch(std::min<LogIndex>(commit_, m.index + m.entries.size()));
     return AckCommitted(m.from);
   }
-  const bool unchecked = KIWI_MUTANT(kAppendUnchecked) && m.index <= log_.LastIndex();
-  if (!log_.Matches(m.index, m.log_term) && !unchecked) {
+  if (!log_.Matches(m.index, m.log_term)) {
     response.reject = true;
     response.index = m.index;
     response.reject_hint = log_.FindConflict(m.index, m.log_term);
@@ -264,12 +252,11 @@ void Core::AppendEntries(Message& m) {
   MergeEntries(m);
   diverged_ = false;
   const LogIndex last_new = m.index + m.entries.size();
-  const LogIndex proven = KIWI_MUTANT(kCommitBeyondAppend) ? log_.LastIndex() : last_new;
-  CommitTo(std::min(m.commit, proven));
+  CommitTo(std::min(m.commit, last_new));
   response.index = last_new;
   response.commit = commit_;
   if (!m.entries.empty()) SendReceipt(last_new);
-  if (!m.entries.empty() || !KIWI_MUTANT(kProbeUnacknowledged)) Send(std::move(response));
+  Send(std::move(response));
   NoteMatch(last_new);
 }
 
@@ -281,22 +268,13 @@ void Core::MergeEntries(Message& m) {
   while (known < m.entries.size() && log_.Matches(m.entries[known].index, m.entries[known].term)) {
     ++known;
   }
-  if (KIWI_MUTANT(kTruncateOnOldAppend) && known == m.entries.size()) {
-    const LogIndex end = m.index + m.entries.size();
-    if (end < log_.LastIndex() && end >= commit_) TruncateFrom(end + 1);
-  }
   if (known == m.entries.size()) return;
   const LogIndex from = m.entries[known].index;
-  std::vector<Entry> suffix;
   if (from <= log_.LastIndex()) {
     KIWI_CHECK(from > commit_, "a committed entry is never replaced");
-    if (KIWI_MUTANT(kConflictKeepsSuffix)) {
-      (void)log_.Read(m.entries.back().index + 1, log_.LastIndex() + 1, kNoLimit, &suffix);
-    }
     TruncateFrom(from);
   }
   for (size_t i = known; i < m.entries.size(); ++i) AppendForeign(std::move(m.entries[i]));
-  for (Entry& e : suffix) AppendForeign(std::move(e));
 }
 
 void Core::AppendForeign(Entry entry) {
@@ -340,7 +318,7 @@ void Core::HandleSnapshot(const Message& m) {
   const SnapshotMeta& meta = m.snapshot();
   if (ConflictsWithCommitted(m)) diverged_ = true;
   if (diverged_) return AckCommitted(m.from);
-  const bool stale = meta.index <= commit_ && !KIWI_MUTANT(kSnapshotRegress);
+  const bool stale = meta.index <= commit_;
   const bool replaces = AwaitsReplacement() && meta.index >= log_.LastIndex();
   if (!stale || replaces) {
     if (log_.Matches(meta.index, meta.term) && !replaces) {
@@ -353,7 +331,7 @@ void Core::HandleSnapshot(const Message& m) {
       commit_ = applied_ = handed_out_ = meta.index;
       applying_.clear();
       applying_bytes_ = 0;
-      if (!KIWI_MUTANT(kSnapshotStaleConf)) SetConf(meta.membership);
+      SetConf(meta.membership);
     }
   }
   NoteMatch(meta.index);
@@ -424,7 +402,7 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   // A repeated probe carries no entries, because those of the first probe may be large and still in
   // transit.
   const bool repeated = pr->probe_sent;
-  if (!KIWI_MUTANT(kProbeStuck)) pr->probe_sent = false;
+  pr->probe_sent = false;
   // If the in-flight window is full, free one slot. Otherwise lost appends would keep it full
   // forever.
   if (pr->state == ProgressState::kReplicate && pr->inflights.Full()) pr->inflights.FreeFirst();

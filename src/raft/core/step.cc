@@ -4,7 +4,6 @@
 
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -82,10 +81,6 @@ Status Core::Step(Message m) {
 
 bool Core::StepTerm(const Message& m) {
   if (m.term < term_) {
-    if (KIWI_MUTANT(kStaleTermAccepted) && m.type == MessageType::kAppend &&
-        role_ == Role::kFollower) {
-      return true;
-    }
     HandleStaleTerm(m);
     return false;
   }

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "raft/core/message.h"
-#include "raft/core/mutants.h"
 #include "raft/core/quorum.h"
 
 namespace kiwi::raft {
@@ -33,11 +32,11 @@ bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hol
 // Returns why this member's report prevents skipping the record, or "" if it does not. `report` is
 // null if the member has not reported.
 std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
-  if (report == nullptr) return KIWI_MUTANT(kPoisonSkipIgnoresSilent) ? "" : "does not answer";
+  if (report == nullptr) return "does not answer";
   if (IsAhead(*report, own, hold)) return "has got past it";
   if (report->stuck != own.stuck || report->term != own.term) return "has not failed in it";
   if (report->retries) return "was killed in it, and will try it again";
-  if (report->promise || KIWI_MUTANT(kPoisonSkipWithoutProof)) return "";
+  if (report->promise) return "";
   return "cannot prove that it has never finished it";
 }
 
@@ -58,8 +57,7 @@ ApplyMark MarkRule::End(RecordPosition position, Term term, Ending ending) const
     if (ending != Ending::kStop) mark.kills = again ? last_run.kills + 1 : 1;
     mark.stuck = mark.kills >= kAttemptsMax;
   }
-  if (ending != Ending::kTracedKill || KIWI_MUTANT(kProofFromKill))
-    mark.bound = KIWI_MUTANT(kProofWithoutBound) ? position : std::max(bound, position);
+  if (ending != Ending::kTracedKill) mark.bound = std::max(bound, position);
   return mark;
 }
 
@@ -87,7 +85,6 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
   PoisonVerdict verdict;
   for (const auto* const ids :
        {&membership.voters, &membership.voters_outgoing, &membership.learners}) {
-    if (ids == &membership.learners && KIWI_MUTANT(kPoisonSkipIgnoresLearners)) break;
     for (const NodeId id : *ids) {
       const Member* const member = membership.Find(id);
       const auto found = reports.find(id);
@@ -113,7 +110,7 @@ PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membe
     verdict.obstacle = "no leader has confirmed its entry yet";
   } else if (hold.record.internal) {
     verdict.obstacle = "the server itself has logged it";
-  } else if (hold.disk_left && !KIWI_MUTANT(kPoisonSkipIgnoresLeftDisks)) {
+  } else if (hold.disk_left) {
     verdict.obstacle = "a member that has left since may have finished it";
   }
   return verdict;
@@ -141,7 +138,7 @@ MarkRule PoisonTracker::rule(LogIndex applied) const {
   MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
   // The next run stays stuck only if this node has promised. Otherwise a restart retries the
   // record, perhaps with more memory.
-  if (!rule.idle.promises() || KIWI_MUTANT(kPromiseBroken)) {
+  if (!rule.idle.promises()) {
     rule.idle.stuck = false;
     rule.idle.bound = applied < bound_.index ? bound_ : kNoBound;
   }
@@ -169,8 +166,7 @@ bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
 
 void PoisonTracker::OnPoisonSkip(const Entry& entry, RecordPosition position, LogIndex applied) {
   if (position == last_run_.position) stuck_ = false;
-  if (position.index <= applied && !KIWI_MUTANT(kFinishedIgnoresPoisonSkip))
-    executed_poison_ = true;
+  if (position.index <= applied) executed_poison_ = true;
   const bool pending = first_skipped_ != 0 && applied < poison_skip_index_;
   first_skipped_ = pending ? std::min(first_skipped_, position.index) : position.index;
   if (LooksAhead()) return;
@@ -194,14 +190,13 @@ void PoisonTracker::OnLogComplete(LogIndex last_index) {
 
 void PoisonTracker::OnLogIncomplete() {
   log_complete_ = false;
-  if (!KIWI_MUTANT(kProofFromLostLog)) bound_ = kNoBound;
+  bound_ = kNoBound;
 }
 
-void PoisonTracker::OnRemoved() { removed_ = !KIWI_MUTANT(kRemovedNodeApplies); }
+void PoisonTracker::OnRemoved() { removed_ = true; }
 
 bool PoisonTracker::MayCheckpoint(LogIndex applied) const {
-  return first_skipped_ == 0 || applied < first_skipped_ || applied >= poison_skip_index_ ||
-         KIWI_MUTANT(kCheckpointBeforePoisonSkip);
+  return first_skipped_ == 0 || applied < first_skipped_ || applied >= poison_skip_index_;
 }
 
 std::optional<Hold> PoisonTracker::hold() const {

@@ -1,9 +1,6 @@
 #include "raft/node/proposal_tracker.h"
 
-#include <functional>
 #include <limits>
-
-#include "raft/core/mutants.h"
 
 namespace kiwi::raft {
 namespace {
@@ -30,7 +27,6 @@ void ProposalTracker::OnLeaderChanged(Term term, NodeId leader, int64_t now_ns) 
   }
   term_ = term;
   leader_ = leader;
-  if (KIWI_MUTANT(kNewLeaderWithoutDeadline)) return;
   for (Appended& appended : appended_) BeginDoubt(&appended.doubt_since_ns, now_ns);
   for (auto& [sequence, forwarded] : forwarded_) BeginDoubt(&forwarded.doubt_since_ns, now_ns);
 }
@@ -38,24 +34,21 @@ void ProposalTracker::OnLeaderChanged(Term term, NodeId leader, int64_t now_ns) 
 // --- The leader's side ---
 
 ProposalTracker::Verdict ProposalTracker::OnReceived(const Origin& origin, Term term) {
-  if (!leads() || (term != term_ && !KIWI_MUTANT(kForwardOfAnyTerm))) return Verdict::kNotLeader;
-  const std::pair sender(origin.node, KIWI_MUTANT(kRunIdIgnored) ? 0 : origin.run_id);
+  if (!leads() || term != term_) return Verdict::kNotLeader;
+  const std::pair sender(origin.node, origin.run_id);
   if (highest_received_.size() == kSendersMax && !highest_received_.contains(sender))
     return Verdict::kNotLeader;
   uint64_t& highest = highest_received_[sender];
-  if (origin.sequence <= highest && !KIWI_MUTANT(kDuplicateAccepted)) return Verdict::kDuplicate;
+  if (origin.sequence <= highest) return Verdict::kDuplicate;
   highest = origin.sequence;
   return Verdict::kAccept;
 }
 
 bool ProposalTracker::MayAppend(const Proposal& proposal) const {
-  if (KIWI_MUTANT(kForwardOfAnyTerm) || KIWI_MUTANT(kForwardOutlivesTerm)) return true;
   return !proposal.remote() || proposal.remote_term() == term_;
 }
 
 void ProposalTracker::OnAppended(AppendedEntry entry) {
-  if (KIWI_MUTANT(kEntryPartlyTracked))
-    std::erase_if(entry.proposals, std::mem_fn(&Proposal::remote));
   appended_.push_back({.entry = std::move(entry)});
 }
 
@@ -65,13 +58,12 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
   // later term has committed at a lower index.
   for (; !appended_.empty(); appended_.pop_front()) {
     AppendedEntry& entry = appended_.front().entry;
-    if (KIWI_MUTANT(kDeposedEntriesLost) && !leads()) entry.term = 0;
-    if ((entry.term == term || KIWI_MUTANT(kEntryKnownByIndex)) && entry.index == index) {
+    if (entry.term == term && entry.index == index) {
       std::optional<AppendedEntry> committed = std::move(entry);
       appended_.pop_front();
       return committed;
     }
-    if (entry.index > index && (entry.term >= term || KIWI_MUTANT(kOvertakenEntryKept))) break;
+    if (entry.index > index && entry.term >= term) break;
     MoveAll(&entry.proposals, &outcomes->lost);
   }
   return std::nullopt;
@@ -80,7 +72,6 @@ std::optional<AppendedEntry> ProposalTracker::OnCommitted(Term term, LogIndex in
 // The outcome of this node's appended entries up to `index` is unknown: the snapshot may contain
 // them, or another leader's entries instead.
 void ProposalTracker::OnSnapshotAccepted(LogIndex index, Outcomes* outcomes) {
-  if (KIWI_MUTANT(kSnapshotKeepsAppended)) return;
   for (; !appended_.empty() && appended_.front().entry.index <= index; appended_.pop_front()) {
     MoveAll(&appended_.front().entry.proposals, &outcomes->unknown);
   }
@@ -121,8 +112,8 @@ void ProposalTracker::OnForwarded(std::span<const SequencedProposal> sent, LogIn
 void ProposalTracker::OnLinkDown(NodeId peer, int64_t now_ns) {
   for (auto& [sequence, forwarded] : forwarded_) {
     if (forwarded.leader != peer) continue;
-    if (!KIWI_MUTANT(kLinkDownWithoutDeadline)) BeginDoubt(&forwarded.doubt_since_ns, now_ns);
-    if (forwarded.term == term_ && !KIWI_MUTANT(kNoResend)) must_resend_ = true;
+    BeginDoubt(&forwarded.doubt_since_ns, now_ns);
+    if (forwarded.term == term_) must_resend_ = true;
   }
 }
 
@@ -146,7 +137,7 @@ Proposal* ProposalTracker::OnRefused(uint64_t sequence, ProposalError error) {
   const auto found = forwarded_.find(sequence);
   if (found == forwarded_.end()) return nullptr;
   const bool conclusive = !found->second.resent || error == ProposalError::kBehind;
-  return conclusive || KIWI_MUTANT(kResentRefusalBelieved) ? Remove(found) : nullptr;
+  return conclusive ? Remove(found) : nullptr;
 }
 
 std::optional<LogIndex> ProposalTracker::CommitAt(uint64_t sequence) const {
@@ -166,18 +157,14 @@ Proposal* ProposalTracker::OnApplying(uint64_t sequence) {
 // All entries of terms before `term` are applied now, so a proposal still tracked from such a term
 // can never commit.
 void ProposalTracker::OnApplied(Term term, Outcomes* outcomes) {
-  if (KIWI_MUTANT(kRetryBeforeApply)) term = term_;
-  if (term > 0 && !KIWI_MUTANT(kForwardNeverRetried))
-    RemoveForwardedUpTo(term - 1, &outcomes->lost);
+  if (term > 0) RemoveForwardedUpTo(term - 1, &outcomes->lost);
 }
 
 void ProposalTracker::OnInstallingSnapshot(Term term, LogIndex index, Outcomes* outcomes) {
-  auto& covered = KIWI_MUTANT(kSnapshotLosesForwarded) ? outcomes->lost : outcomes->unknown;
-  if (KIWI_MUTANT(kSnapshotEndsLaterForwards)) index = std::numeric_limits<LogIndex>::max();
   // Terms and commit indexes both rise with the sequence number.
   while (!forwarded_.empty() && forwarded_.begin()->second.term <= term &&
          forwarded_.begin()->second.commit < index) {
-    covered.push_back(Remove(forwarded_.begin()));
+    outcomes->unknown.push_back(Remove(forwarded_.begin()));
   }
 }
 
@@ -196,17 +183,15 @@ void ProposalTracker::RemoveForwardedUpTo(Term term, std::vector<Proposal*>* out
 // --- Giving up ---
 
 void ProposalTracker::AbandonInDoubtSince(int64_t before_ns, Outcomes* outcomes) {
-  std::vector<Proposal*>& abandoned =
-      KIWI_MUTANT(kDeadlineMeansLost) ? outcomes->lost : outcomes->unknown;
   const auto expired = [before_ns](const auto& open) {
     return open.doubt_since_ns.has_value() && *open.doubt_since_ns < before_ns;
   };
   for (; !appended_.empty() && expired(appended_.front()); appended_.pop_front()) {
-    MoveAll(&appended_.front().entry.proposals, &abandoned);
+    MoveAll(&appended_.front().entry.proposals, &outcomes->unknown);
   }
   for (auto next = forwarded_.begin(); next != forwarded_.end();) {
     const auto forwarded = next++;
-    if (expired(forwarded->second)) abandoned.push_back(Remove(forwarded));
+    if (expired(forwarded->second)) outcomes->unknown.push_back(Remove(forwarded));
   }
 }
 

@@ -4,8 +4,6 @@
 #include <bit>
 #include <utility>
 
-#include "raft/core/mutants.h"
-
 namespace kiwi::raft {
 
 bool ReadLease::Unmarked(HashSlots slots, LogIndex applied) const {
@@ -15,14 +13,11 @@ bool ReadLease::Unmarked(HashSlots slots, LogIndex applied) const {
   if (!pending(any_)) return true;
   if (slots.empty() || pending(every_)) return false;
   return std::ranges::none_of(slots, [&](uint16_t slot) {
-    return pending(slot_marks_[slot]) ||
-           (pending(stripe_marks_[slot / kStripeSlots]) && !KIWI_MUTANT(kStripeMarkIgnored));
+    return pending(slot_marks_[slot]) || pending(stripe_marks_[slot / kStripeSlots]);
   });
 }
 
-int64_t ReadLease::newest_ms() const {
-  return KIWI_MUTANT(kHolderIgnoresClock) ? 0 : newest_ms_.load(std::memory_order_acquire);
-}
+int64_t ReadLease::newest_ms() const { return newest_ms_.load(std::memory_order_acquire); }
 
 void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time, HashSlots slots) {
   if (index <= any_.load(std::memory_order_relaxed)) [[unlikely]] {
@@ -40,14 +35,11 @@ void ReadLease::Mark(LogIndex index, Stripes stripes, const EntryTime& time, Has
     if (std::exchange(unix_offset_ms_, time.unix_offset_ms) != time.unix_offset_ms)
       stripes = kEveryStripe;
   }
-  for (const uint16_t slot : slots) {
-    slot_marks_[slot].store(index, std::memory_order_release);
-    if (KIWI_MUTANT(kSlotMarkMissing)) break;
-  }
+  for (const uint16_t slot : slots) slot_marks_[slot].store(index, std::memory_order_release);
   if (stripes != kEveryStripe) {
     for (; stripes != 0; stripes &= stripes - 1)
       stripe_marks_[std::countr_zero(stripes)].store(index, std::memory_order_release);
-  } else if (!KIWI_MUTANT(kHolderIgnoresGlobal)) {
+  } else {
     every_.store(index, std::memory_order_release);
   }
   any_.store(index, std::memory_order_release);
@@ -68,8 +60,7 @@ void ReadLease::OnAnswers(const Ready& ready, int64_t now_ns) {
       continue;
     }
     grant->index = state.lease_index;
-    grant->end_ns =
-        (KIWI_MUTANT(kHolderCountsFromAnswer) ? now_ns : grant->asked_ns) + state.lease_ns;
+    grant->end_ns = grant->asked_ns + state.lease_ns;
   }
   std::erase_if(grants_, [&](const Grant& grant) {
     return (grant.end_ns != 0 && grant.end_ns <= now_ns) ||
@@ -84,8 +75,7 @@ void ReadLease::Update(const Core& core, LogIndex applied) {
     end_ns = 0;
   }
   std::erase_if(grants_, [&](const Grant& grant) {
-    if (grant.end_ns == 0 || (grant.index > applied && !KIWI_MUTANT(kHolderWithoutBarrier)))
-      return false;
+    if (grant.end_ns == 0 || grant.index > applied) return false;
     end_ns = std::max(end_ns, grant.end_ns);
     return true;
   });

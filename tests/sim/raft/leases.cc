@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <vector>
 
-#include "raft/core/mutants.h"
 #include "raft/core/quorum.h"
 #include "sim/raft/simulation.h"
 
@@ -67,7 +66,7 @@ void Simulation::CheckHoldsEnd(Node& leader) {
 
 void Simulation::MarkEntries(Node& node, const raft::Ready& ready) {
   if (ready.snapshot) node.lease->MarkAll(ready.snapshot->index);
-  for (const Entry& entry : KIWI_MUTANT(kAckBeforeMark) ? ready.committed_entries : ready.entries) {
+  for (const Entry& entry : ready.entries) {
     raft::Stripes stripes = entry.type == raft::EntryType::kNormal ? 0 : raft::kEveryStripe;
     const bool scans = (entry.index + node.id) % 4 != 0;  // Each node decides that for itself.
     std::vector<uint16_t> slots;
@@ -98,10 +97,8 @@ void Simulation::LoseReceived(Node& holder) {
 // A key that is due would be deleted through the log first.
 bool Simulation::ReadsLocally(const Node& node, size_t key) {
   const Machine& machine = node.machine;
-  const LogIndex applied =
-      KIWI_MUTANT(kUnmarkAtCommit) ? node.raw->commit_index() : machine.applied;
   const uint16_t slots[] = {SlotOfKey(key)};
-  const bool marked = !node.lease->Unmarked(slots, applied);
+  const bool marked = !node.lease->Unmarked(slots, machine.applied);
   report_.holder_reads_marked += marked;
   return !marked && (machine.Expired(key, machine.applied) ||
                      !machine.Expired(key, static_cast<LogIndex>(node.lease->newest_ms())));

@@ -1,4 +1,4 @@
-// kiwi-sim-mutants enables each deliberate bug of raft/core/mutants.h in turn, and searches for it
+// kiwi-sim-mutants enables each deliberate bug of mutants.toml in turn, and searches for it
 // with the scenarios and the simulator. It fails if a bug goes unnoticed, because then a fault or a
 // checker is missing.
 //   kiwi-sim-mutants [--seeds N] [--only name]
@@ -11,26 +11,15 @@
 #include <cstring>
 #include <string>
 
-#include "raft/core/mutants.h"
+#include "sim/mutant.h"
 #include "sim/raft/poison_simulation.h"
 #include "sim/raft/simulation.h"
 #include "unit/raft/core/script.h"
 
 namespace {
 
-using kiwi::raft::Mutant;
-
-struct Row {
-  Mutant mutant;
-  const char* name;
-  const char* what;
-};
-
-constexpr Row kRows[] = {
-#define KIWI_RAFT_MUTANT_ROW(name, what) {Mutant::name, #name, what},
-    KIWI_RAFT_MUTANTS(KIWI_RAFT_MUTANT_ROW)
-#undef KIWI_RAFT_MUTANT_ROW
-};
+using kiwi::sim::Mutant;
+using kiwi::sim::Mutants;
 
 // The findings that a child process writes to its pipe.
 struct Verdict {
@@ -46,12 +35,12 @@ void Copy(const std::string& from, char (*to)[N]) {
 }
 
 // Runs in a child process, because a mutant may crash it.
-void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
+void Hunt(size_t mutant, uint64_t seeds, int pipe) {
   Verdict verdict;
   const auto tell = [&] {
     if (write(pipe, &verdict, sizeof(verdict)) < 0) std::_Exit(2);
   };
-  kiwi::raft::active_mutant = mutant;
+  kiwi::sim::active_mutant = mutant;
   for (const std::string& scenario : kiwi::raft::Scenarios()) {
     const std::string failure = kiwi::raft::RunScenario(scenario);
     if (failure.empty()) continue;
@@ -80,7 +69,7 @@ void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
   tell();
 }
 
-Verdict HuntInChild(Mutant mutant, uint64_t seeds) {
+Verdict HuntInChild(size_t mutant, uint64_t seeds) {
   int ends[2];
   if (pipe(ends) != 0) std::abort();
   std::fflush(stdout);
@@ -111,7 +100,7 @@ int main(int argc, char** argv) {
     } else {
       only = argv[i + 1];
       valid = std::strcmp(argv[i], "--only") == 0 &&
-              std::ranges::any_of(kRows, [&](const Row& row) { return only == row.name; });
+              std::ranges::any_of(Mutants(), [&](const Mutant& row) { return only == row.name; });
     }
   }
   if (!valid) {
@@ -120,9 +109,10 @@ int main(int argc, char** argv) {
   }
   int survivors = 0;
   std::printf("%-26s %-34s %5s  %s\n", "mutant", "scenario", "seed", "what was violated");
-  for (const Row& row : kRows) {
+  for (size_t mutant = 0; mutant < Mutants().size(); ++mutant) {
+    const Mutant& row = Mutants()[mutant];
     if (!only.empty() && only != row.name) continue;
-    const Verdict verdict = HuntInChild(row.mutant, seeds);
+    const Verdict verdict = HuntInChild(mutant, seeds);
     const bool found = verdict.scenario[0] != 0 || verdict.seed != 0;
     survivors += !found;
     std::printf("%-26s %-34s %5llu  %s\n", row.name,
@@ -132,7 +122,7 @@ int main(int argc, char** argv) {
                 : verdict.seed != 0 ? verdict.violated
                                     : verdict.told);
   }
-  std::printf("%d of %zu survive (%s)\n", survivors, only.empty() ? std::size(kRows) : 1,
+  std::printf("%d of %zu survive (%s)\n", survivors, only.empty() ? Mutants().size() : 1,
               survivors == 0 ? "all found" : "the tests want another fault or checker");
   return survivors == 0 ? 0 : 1;
 }

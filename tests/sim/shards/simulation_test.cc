@@ -4,7 +4,7 @@
 
 #include <iostream>
 
-#include "cluster/shards/core/mutants.h"
+#include "sim/mutant.h"
 
 namespace kiwi::shards::sim {
 namespace {
@@ -58,13 +58,9 @@ TEST(MigrationSimulation, SurvivesRandomFaults) {
 }
 
 TEST(MigrationSimulation, FindsEachPlantedBug) {
-  constexpr std::pair<Mutant, std::string_view> kMutants[] = {
-#define KIWI_ROW(name, what) {Mutant::name, what},
-      KIWI_SHARD_MUTANTS(KIWI_ROW)
-#undef KIWI_ROW
-  };
-  for (const auto& [mutant, what] : kMutants) {
-    active_mutant = mutant;
+  for (size_t mutant = 0; mutant < kiwi::sim::Mutants().size(); ++mutant) {
+    const char* const what = kiwi::sim::Mutants()[mutant].bug;
+    kiwi::sim::active_mutant = mutant;
     std::string violation;
     int activations = 0;
     uint64_t seeds = 0;
@@ -72,7 +68,7 @@ TEST(MigrationSimulation, FindsEachPlantedBug) {
     EXPECT_NE(violation, "") << what;
     std::cout << what << ": " << violation << " (" << seeds << " seeds)\n";
   }
-  active_mutant = Mutant::kNone;
+  kiwi::sim::active_mutant = kiwi::sim::kNoMutant;
 }
 
 }  // namespace

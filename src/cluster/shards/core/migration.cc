@@ -5,7 +5,6 @@
 #include <vector>
 
 #include "base/check.h"
-#include "cluster/shards/core/mutants.h"
 
 namespace kiwi::shards {
 namespace {
@@ -94,9 +93,7 @@ Status Cancel(ShardState& state, const Moment& moment) {
 
 Status Commit(ShardState& state, Migration& migration, const Moment& moment) {
   if (!state.owned.Contains(migration.slots)) return Refuse("the source no longer owns the slots");
-  const uint64_t highest = state.directory.slots.HighestEpoch();
-  migration.epoch =
-      KIWI_SHARD_MUTANT(kEpochNotRaised) ? highest : NextNumber(highest, state.generation());
+  migration.epoch = NextNumber(state.directory.slots.HighestEpoch(), state.generation());
   state.directory.slots.Assign(migration.slots, migration.target, migration.epoch);
   state.owned = state.owned - migration.slots;
   state.garbage = state.garbage | migration.slots;
@@ -118,12 +115,6 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
     return {};
   }
   if (migration == nullptr) return Refuse("the migration has ended");
-  if ((KIWI_SHARD_MUTANT(kCommitAfterAbort) && step.kind == StepKind::kCommit &&
-       migration->phase == Phase::kAborting) ||
-      (KIWI_SHARD_MUTANT(kAbortAfterCommit) && step.kind == StepKind::kAbort &&
-       migration->phase == Phase::kCommitted)) {
-    migration->phase = Phase::kFrozen;
-  }
   const Phase phase = migration->phase;
   if (step.kind == StepKind::kStart && phase == Phase::kQueued &&
       migration == CurrentExport(state)) {
@@ -162,13 +153,10 @@ Status Receive(ShardState& state, Migration& migration, const Step& step, const 
   const uint64_t before = step.migration.chunks;
   if (migration.phase == Phase::kFailed) return Refuse(migration.error);
   if (migration.phase != Phase::kCopying) return {};
-  if (moment.last_flush >= migration.begun_index && !KIWI_SHARD_MUTANT(kFlushIgnored))
-    return Refuse("the target was flushed");
+  if (moment.last_flush >= migration.begun_index) return Refuse("the target was flushed");
   if (migration.chunks < step.acknowledged) return Refuse("the target has lost a part of its copy");
   if (step.kind == StepKind::kChunk && before < migration.chunks) return {};
-  if (before != migration.chunks && !KIWI_SHARD_MUTANT(kChunksInAnyOrder))
-    return Later("an earlier chunk is missing");
-  if (KIWI_SHARD_MUTANT(kOldKeysKept)) state.garbage = state.garbage - migration.slots;
+  if (before != migration.chunks) return Later("an earlier chunk is missing");
   if (state.garbage.Overlaps(migration.slots)) return Later("the target is deleting old keys");
   if (step.kind == StepKind::kChunk) ++migration.chunks;
   Enter(migration, step.kind == StepKind::kChunk ? Phase::kCopying : Phase::kReady, moment);
@@ -205,7 +193,7 @@ Status ApplyToUnknownImport(ShardState& state, const Step& step, const Moment& m
   const bool is_new = step.migration.number > HighestNumber(state.imports, step.migration.source);
   if (step.kind == StepKind::kBegin && is_new) return Begin(state, step.migration, moment);
   // Record the failure, so that a delayed kBegin is refused.
-  if (step.kind == StepKind::kDrop && is_new && !KIWI_SHARD_MUTANT(kLateBeginAccepted)) {
+  if (step.kind == StepKind::kDrop && is_new) {
     Migration& migration = AddRecord(state.imports, step.migration, moment);
     migration.phase = Phase::kFailed;
     migration.error = step.migration.error;
@@ -236,8 +224,7 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
       if (!migration->ended()) Drop(state, *migration, step.migration.error, moment);
       return {};
     case StepKind::kGiveUp:
-      if (migration->phase == Phase::kCopying ||
-          (KIWI_SHARD_MUTANT(kReadyTargetGivesUp) && !migration->ended()))
+      if (migration->phase == Phase::kCopying)
         Drop(state, *migration, step.migration.error, moment);
       return {};
     default:
@@ -352,25 +339,19 @@ ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) con
     step.migration.error = "the leader of the source has changed";
   } else {
     step.kind = kPlan[done_].second;
-    const Verb verb = kPlan[done_].first;
-    if (KIWI_SHARD_MUTANT(kStartNotSynced) && verb == Verb::kSync)
-      return {Verb::kSend, {StepKind::kBegin, migration}};
-    if (KIWI_SHARD_MUTANT(kChangesNotSent) && verb == Verb::kCopyRest)
-      return {Verb::kSync, std::move(step)};
-    return {verb, std::move(step)};
+    return {kPlan[done_].first, std::move(step)};
   }
   return {Verb::kLog, std::move(step)};
 }
 
 ExportDriver::Action ExportDriver::NextDecided(const Migration& migration) const {
   Step step{.kind = StepKind::kFinish, .migration = migration};
-  if (!synced_ && !KIWI_SHARD_MUTANT(kOutcomeNotSynced)) return {Verb::kSync, std::move(step)};
+  if (!synced_) return {Verb::kSync, std::move(step)};
   if (answer_) {
     step.migration.error = *answer_;
     return {Verb::kLog, std::move(step)};
   }
-  step.kind =
-      witnessed_ || KIWI_SHARD_MUTANT(kWitnessSkipped) ? StepKind::kActivate : StepKind::kWitness;
+  step.kind = witnessed_ ? StepKind::kActivate : StepKind::kWitness;
   if (migration.phase != Phase::kCommitted) step.kind = StepKind::kDrop;
   return {Verb::kSend, std::move(step)};
 }
