@@ -139,14 +139,18 @@ chaos: configure-tests ## check linearizability under faults (SECONDS=600 SEED=7
 
 ### Sources and documents
 
-check: test-deps ## check format, layers, links, generated files, Python and thread safety, and lint the latest changes
+check: test-deps ## check format, layers, links, generated files, Python and thread safety, and lint the new lines
 	@$(PYTEST) -q -m static --dearest=0
 	@$(MAKE) configure-asan
 	@deps/install.sh check
 	@$(PYTHON) utils/check.py --jobs $(JOBS) $(ARGS)
 
 check-all: override ARGS += --all
-check-all: check ## like check, but lint every file
+check-all: check ## like check, but also take the changes that are no longer recent
+
+lint: configure-asan ## run only flake8, mypy, and clang-tidy on the new lines; needs no build
+	@deps/install.sh check
+	@$(PYTHON) utils/check.py --jobs $(JOBS) --only python types tidy $(ARGS)
 
 check-coverage: test-deps ## measure the line coverage of the unit tests and the simulator
 	@$(CONFIGURE) coverage

@@ -7,11 +7,12 @@ readme    Each folder of src/ is described by a README.md.
 links     Links and paths in documents and C++ comments exist.
 hygiene   No file marks unfinished work or names a path of somebody's machine.
 python    flake8 accepts every Python file.
+types     mypy accepts every Python file outside the tests, except those that predate this check.
 warnings  clang compiles every C++ file without a warning, including its thread-safety analysis.
 includes  Each source file of src/ and examples/, and each header without one, compiles alone.
-tidy      clang-tidy accepts src/ and examples/.
+tidy      clang-tidy accepts every new line of C++; check_changes.py says which lines are new.
 
-Passes of the last three are cached. Where much is not cached, the last two take only the most recently changed files,
+Results of the last three are cached. Where much is not cached, `includes` takes only the most recently changed files,
 unless --all is given.
 """
 import argparse
@@ -21,14 +22,17 @@ import subprocess
 import sys
 import time
 
+import check_changes
 import check_clang
 import check_layers
 import check_links
+import check_tidy
+import check_types
 from check_layers import ROOT
 
-# These limits bound the time of a run with an empty cache.
+# This limit bounds the time of a run with an empty cache.
 INCLUDES_SOURCES_MAX = 20
-TIDY_UNITS_MAX = 4
+BUILD = ROOT / "build-asan"
 # The words are split, so that this file passes its own check.
 UNFINISHED = ["TO" "DO", "FIX" "ME", "XX" "X", "HA" "CK", "place" "holder", "not yet " "implemented",
               "not " "implemented"]
@@ -38,10 +42,6 @@ FILE_CALLS = re.compile(r"<filesystem>|std::filesystem|"
                         r"(?<![\w.>])(?:mkdir|mkdtemp|mko?stemp|rename|rmdir|fsync)(?:at2?)?\(")
 # The file layer itself writes to the log, so the log cannot use it.
 FILE_LAYER = ("src/storage/fs/", "src/base/log_file.cc")
-
-
-def git(*args):
-    return subprocess.check_output(["git", *args], cwd=ROOT, text=True).splitlines()
 
 
 def run_tool(*command):
@@ -71,12 +71,14 @@ def check_file_layer(sources):
     return [found + ": use storage/fs/filesystem.h" for found in find_all(FILE_CALLS, outside)]
 
 
-def newest_first(names):
-    """Sorts files by their last change."""
-    changed = (git("ls-files", "--others", "--exclude-standard") + git("diff", "--name-only", "HEAD") +
-               git("log", "--format=", "--name-only", "--no-renames"))
-    order = {name: position for position, name in enumerate(dict.fromkeys(changed))}
-    return sorted(names, key=lambda name: order.get(name, 0))
+def check_new_lines(tree, jobs, everything):
+    if not tree.has_history:
+        print("This tree has no git history, so no line counts as new.")
+        return []
+    base = tree.base(everything)
+    print(f"The new lines are those added after {tree.describe(base)}.")
+    units = [unit for unit in check_clang.read_units(BUILD) if not unit.output.endswith(".pch")]
+    return check_tidy.Tidy(ROOT, units, BUILD, check_clang.CACHE, jobs).check(tree.new_lines(base))
 
 
 def paths(names):
@@ -87,13 +89,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--only", nargs="+", default=[], metavar="CHECK", help="run only these checks")
-    parser.add_argument("--all", action="store_true", help="lint all files, however long it takes")
+    parser.add_argument("--all", action="store_true", help="also check older changes, however long it takes")
     args = parser.parse_args()
 
-    files = [name for name in git("ls-files", "--cached", "--others", "--exclude-standard") if (ROOT / name).is_file()]
+    tree = check_changes.Tree(ROOT)
+    files = tree.files()
     cpp = [name for name in files if name.endswith((".cc", ".h"))]
-    product = newest_first(name for name in cpp if name.startswith(("src/", "examples/")))
-    clang = functools.cache(lambda: check_clang.Clang(ROOT / "build-asan", args.jobs))
+    product = tree.newest_first([name for name in cpp if name.startswith(("src/", "examples/"))])
+    clang = functools.cache(lambda: check_clang.Clang(BUILD, args.jobs))
 
     def includes():
         lone_headers = [name for name in product if name.endswith(".h") and name[:-1] + "cc" not in product]
@@ -108,9 +111,10 @@ def main():
         "links": lambda: check_links.check(ROOT, cpp + [name for name in files if name.endswith(".md")]),
         "hygiene": lambda: check_hygiene(files),
         "python": lambda: run_tool(sys.executable, "-m", "flake8", *(name for name in files if name.endswith(".py"))),
+        "types": lambda: check_types.check(ROOT, files),
         "warnings": lambda: clang().check_warnings(paths(cpp)),
         "includes": includes,
-        "tidy": lambda: clang().tidy(paths(product), None if args.all else TIDY_UNITS_MAX),
+        "tidy": lambda: check_new_lines(tree, args.jobs, args.all),
     }
     if unknown := set(args.only) - set(checks):
         parser.error(f"unknown check: {', '.join(sorted(unknown))}")

@@ -81,6 +81,14 @@ class Unit(typing.NamedTuple):
     output: str
 
 
+def read_units(build):
+    """Yields the units of a configured build, including those that precompile a header."""
+    for entry in json.loads((build / "compile_commands.json").read_text()):
+        words = shlex.split(entry["command"])
+        end = words.index("-o")
+        yield Unit(pathlib.Path(entry["file"]).resolve(), words[1:end], words[end + 1])
+
+
 class Clang:
     """The checks that need a compiler. Each takes absolute paths and returns a list of problems."""
 
@@ -90,13 +98,11 @@ class Clang:
         self.runner = CachedRunner(CACHE, jobs, version + "".join(path.read_text() for path in settings))
         self.ninja = ["ninja", "--quiet", f"-j{jobs}", "-C", build]
         self.units = []
-        for entry in json.loads((build / "compile_commands.json").read_text()):
-            words = shlex.split(entry["command"])
-            end = words.index("-o")
-            if words[end + 1].endswith(".pch"):
-                subprocess.run([*self.ninja, words[end + 1]], check=True)
+        for unit in read_units(build):
+            if unit.output.endswith(".pch"):
+                subprocess.run([*self.ninja, unit.output], check=True)
             else:
-                self.units.append(Unit(pathlib.Path(entry["file"]).resolve(), words[1:end], words[end + 1]))
+                self.units.append(unit)
         self.unit_of = {path: unit for unit in reversed(self.units) for path in with_includes(unit.path)}
 
     def check_warnings(self, files):
@@ -111,12 +117,6 @@ class Clang:
     def check_includes(self, files, limit=None):
         """Compiles each file alone, because a unity build hides missing includes and unused using-declarations."""
         return self.runner.run((_alone(path, self.unit_of[path]) for path in files if path in self.unit_of), limit)
-
-    def tidy(self, files, limit=None):
-        """Lints the units that contain `files`, in their order. A unit takes little longer than one of its sources."""
-        units = (self.unit_of.get(path.with_suffix(".cc")) or self.unit_of.get(path) for path in files)
-        tasks = {unit.path: [CLANG_TIDY, "--quiet", unit.path, "--", *unit.flags] for unit in units if unit}
-        return self.runner.run(tasks.items(), limit)
 
 
 def _parse(path, unit):
