@@ -31,8 +31,6 @@ void AppendTranslatedBody(const raft::CommandRecord& command, std::string* out) 
   if (args.size() > inner + 1 && args[inner] == "_script") {
     script = WithoutBarrier(args[inner + 1]);
     args[inner + 1] = script;
-  } else if (args[0] == "_void") {
-    args[0] = "_skip-poison";
   } else if (args[0] == "_config-first" && args.size() == 2) {
     args[0] = "_config-record";
   } else if (args[0] == "_publish" && args.size() == 6) {

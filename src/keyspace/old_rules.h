@@ -88,19 +88,13 @@ inline constexpr OldRule kFullLuaHeap{kLevelOfVersion11};
 inline constexpr OldRule kFewerCommandsGrow{kLevelOfVersion11};
 // The ACL categories @admin and @dangerous have no search commands.
 inline constexpr OldRule kHarmlessSearch{kLevelOfVersion11};
-// tonumber leaves the prefix 0b to the C library, which accepts it from glibc 2.38 on.
-inline constexpr OldRule kLibraryParsesBinary{kLevelOfVersion11};
 // The error for a regular expression in a JSON path says that they are not supported.
 inline constexpr OldRule kNoJsonPatterns{kLevelOfVersion11};
 // MAXLEN trims unread events without a record of the loss, and must fit a quarter of maxmemory.
 inline constexpr OldRule kCappedEvents{kLevelOfVersion11};
 
-// The error NOSCRIPT is shorter than that of Redis.
-inline constexpr OldRule kShortNoScript{kLevelOfVersion12};
 // Users have no priority.
 inline constexpr OldRule kNoUserPriorities{kLevelOfVersion12};
-// A write that a migration repeats may have the level of version 0.11.
-inline constexpr OldRule kOlderMigrations{kLevelOfVersion12};
 
 // A function may change the state of its library, and the change is discarded.
 inline constexpr OldRule kUnguardedLibraries{kLevelOfVersion13};

@@ -388,8 +388,6 @@ void RunScript(Context& ctx) {
   if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
     return ctx.reply.Error(count_error);
   }
-  if (target.error == kUnknownScript && Follows(ctx.db, keyspace::old::kShortNoScript))
-    return ctx.reply.Error("NOSCRIPT No matching script.");
   if (target.program == nullptr) return ctx.reply.Error(target.error);
   if (const std::string_view busy = applied ? BusyError(ctx, name.admission) : ""; !busy.empty())
     return ctx.reply.Error(busy);

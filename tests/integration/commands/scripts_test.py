@@ -326,6 +326,25 @@ def test_a_function_that_changes_its_library_fails_before_its_next_write(cluster
     wait_equal(cluster.servers)
 
 
+LARGE_LIBRARY = """#!lua name=l
+local large = {}
+for i = 1, 10000 do large[i] = i end
+redis.register_function('store', function(keys, args)
+  for i = 1, 100 do redis.call('INCR', keys[1]) end
+  large[5000] = large[5000] + args[1]
+  return redis.call('RPUSH', keys[2], large[5000])
+end)"""
+
+
+def test_a_large_library_is_compared_before_every_write(cluster):
+    client = cluster.followers()[0].client()
+    client.command("FUNCTION", "LOAD", LARGE_LIBRARY)
+    assert client.command("FCALL", "store", 2, "calls", "numbers", 0) == 1
+    assert "has changed 'large'" in error_of(client.command("FCALL", "store", 2, "calls", "numbers", 1))
+    assert client.pipeline([("GET", "calls"), ("LRANGE", "numbers", 0, -1)]) == [b"200", [b"5000"]]
+    wait_equal(cluster.servers)
+
+
 def test_the_change_of_a_library_is_discarded_while_an_older_node_may_apply_it(start_node):
     client = start_node({HOLD: RELEASED_LEVEL}).client()
     client.command("FUNCTION", "LOAD", COUNTER)
@@ -372,9 +391,9 @@ def test_coroutines_and_imitated_views_write_alike_on_all_nodes(cluster):
 
 
 @pytest.mark.parametrize("level", [BASE_LEVEL, LEVEL])
-def test_noscript_has_the_text_of_redis_unless_an_older_node_may_apply_it(start_node, level):
+def test_noscript_has_the_text_of_redis_also_in_a_logged_transaction(start_node, level):
     whole, call = "NOSCRIPT No matching script. Please use EVAL.", ("EVALSHA", "0" * 40, 0)
     client = start_node({HOLD: level}).client()
     assert error_of(client.command(*call)) == whole
     logged = client.pipeline([("MULTI",), ("SET", "a", 1), call, ("EXEC",)])[-1][-1]
-    assert error_of(logged) == (whole if level == LEVEL else "NOSCRIPT No matching script.")
+    assert error_of(logged) == whole

@@ -444,6 +444,22 @@ def commands(start):
 
 
 @log
+def stored_replies(start):
+    """A function counts in the state of its library, and a script stores the DUMP of a stream."""
+    node = start()
+    library = """#!lua name=counting
+                 local calls = 0
+                 redis.register_function('count', function()
+                   calls = calls + 1
+                   return redis.call('HINCRBY', 'seen', 'function: counted', calls)
+                 end)"""
+    send(node, ("FUNCTION", "LOAD", library), ("FCALL", "count", 0), ("FCALL", "count", 0),
+         *(("XADD", "stream", i, "field", i) for i in range(1, 4)),
+         ("EVAL", "redis.call('HSET', 'seen', 'stream: DUMP', redis.sha1hex(redis.call('DUMP', 'stream')))", 0))
+    return [node]
+
+
+@log
 def settings(start):
     """The log remembers the configured settings, so that a restart does not undo a later CONFIG SET."""
     name = SETTINGS[0]

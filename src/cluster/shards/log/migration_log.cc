@@ -148,10 +148,8 @@ class ChunkApplier {
     // The leader refuses chunks from a higher level, which other members may not support.
     // Versions 0.9 and 0.10 sent none.
     if (write.feature_level != 0) {
-      const uint64_t lowest = Follows(access, keyspace::old::kOlderMigrations)
-                                  ? keyspace::kLevelOfVersion11
-                                  : keyspace::kLevelOfVersion12;
-      access.feature_level = std::min(access.feature_level, std::max(write.feature_level, lowest));
+      access.feature_level = std::min(access.feature_level,
+                                      std::max(write.feature_level, keyspace::kLevelOfVersion11));
     }
     if (write.unix_ms) {
       access.now_ms = access_.FromUnixMs(*write.unix_ms);

@@ -11,6 +11,7 @@
 #include "commands/acl/users.h"
 #include "commands/core/redact.h"
 #include "commands/core/spec.h"
+#include "keyspace/old_rules.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::acl {
@@ -416,6 +417,24 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
   EXPECT_TRUE(server.acl_users.Default()->open());
   apply(kReplaceUsersCommand, {{"eve", locked}});
   EXPECT_EQ(Users(keyspace()), "default eve ");
+}
+
+// A guard holds the digest of the stored text, so an old entry must store the text that it did.
+TEST(AclLevels, Version12StoresNoPriorityOfAUser) {
+  const auto digest_at = [](uint64_t level, const AclUserRules& user) {
+    const std::vector<std::string> write = MakeUsersCommand(kFileUsersCommand, {{"job", user}});
+    const std::vector<std::string_view> args(write.begin(), write.end());
+    keyspace::Metadata metadata;
+    std::string text;
+    resp::ReplyWriter reply(&text, 2);
+    ApplyUsersCommand(metadata, args, reply, level);
+    EXPECT_EQ(text, "+OK\r\n");
+    return UserDigest(metadata, "job");
+  };
+  const AclUserRules low = UserOf({"on", "priority=low"});
+  const uint64_t plain = digest_at(keyspace::kLevelOfVersion12, UserOf({"on"}));
+  EXPECT_EQ(digest_at(keyspace::kLevelOfVersion12, low), plain);
+  EXPECT_NE(digest_at(keyspace::kLevelOfVersion13, low), plain);
 }
 
 }  // namespace

@@ -2,7 +2,9 @@
 // the batch runner's part.
 #include <string>
 
+#include "commands/scripting/function.h"
 #include "commands/scripting/script_call.h"
+#include "keyspace/old_rules.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {
@@ -17,6 +19,19 @@ TEST_F(ScriptTest, SeesKeysAndWrites) {
             "[\"b\", \"c\", 1]");
   EXPECT_EQ(RunArgs({"EVAL", "return 1", "2", "a"}),
             "-ERR Number of keys can't be greater than number of args");
+}
+
+TEST_F(ScriptTest, Version10CompilesSharedLibrariesByTheRulesOfVersion9) {
+  // Only version 0.9 does not cut the count of replacements to 32 bits.
+  const std::string text =
+      "#!lua name=shared\n"
+      "redis.register_function((('aaa'):gsub('a', 'b', 2 ^ 32 + 1)), function() end)";
+  const auto name_at = [&](uint64_t level) {
+    const auto libraries = CompileLibraries(keyspace().scripts(), {text}, level);
+    return libraries.ok() ? libraries->at(0)->functions.at(0).name : libraries.status().ToString();
+  };
+  EXPECT_EQ(name_at(keyspace::kLevelOfVersion10), "bbb");
+  EXPECT_EQ(name_at(keyspace::kLevelOfVersion11), "baa");
 }
 
 TEST_F(ScriptTest, SelectAndTimeStayWithinACall) {
