@@ -123,6 +123,8 @@ kiwi_embed_files(kiwi_monitoring status_page_files monitoring/page/index.html mo
 kiwi_library(search LIBRARIES kiwi_cluster deps::hnswlib deps::stemmer deps::utf8proc)
 kiwi_library(server OFF_PATH LIBRARIES kiwi_backup kiwi_monitoring kiwi_search kiwi_upkeep)
 kiwi_library(ctl OFF_PATH LIBRARIES kiwi_server deps::cli11)
+# CLI11's header takes seconds to compile, so keep it from the other sources of a unity build.
+set_source_files_properties(ctl/command_line.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 kiwi_server_executable(kiwi-server)
 

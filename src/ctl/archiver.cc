@@ -4,10 +4,12 @@
 #include "ctl/archiver.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <atomic>
 #include <chrono>
+#include <csignal>
 #include <cstdlib>
 #include <functional>
 #include <future>
@@ -28,6 +30,7 @@
 #include "base/mutex.h"
 #include "base/numbers.h"
 #include "base/runtime/runtime.h"
+#include "config/file.h"
 #include "ctl/backup.h"
 #include "ctl/drill.h"
 #include "ctl/output.h"
@@ -935,6 +938,65 @@ class ClusterArchiver {
 
 Status RunArchiver(const ArchiverOptions& options, Clock* clock) {
   return ClusterArchiver(&options, clock).Run();
+}
+
+// --- the command line ---
+
+namespace {
+
+int RunArchiveCommand(ArchiverOptions options, const Globals& globals, const MasterKeys& keys) {
+  const Status one = options.local ? AnnounceShard(globals.cluster) : Status();
+  if (!one.ok()) return ExitCode(one);
+  options.cluster = globals.cluster;
+  if (!globals.password_file.empty() && config::CheckRereadable(globals.password_file).ok())
+    FollowPasswordFile(globals.password_file, &options.cluster.connect);
+  options.keys = keys;
+  VolunteerForOomKiller();
+  // It is safe to exit immediately, because the archive on disk is consistent at all times.
+  for (const int number : {SIGINT, SIGTERM}) std::signal(number, [](int) { _exit(0); });
+  return RunOffline([&options] { return RunArchiver(options, &SystemClock()); });
+}
+
+}  // namespace
+
+Subcommand ArchiveSubcommand() {
+  struct Values {
+    ArchiverOptions options;
+    storage::KeySource key_source;
+  };
+  const auto v = std::make_shared<Values>();
+  ArchiverOptions& o = v->options;
+  const auto duration = [](const char* name, int64_t* seconds, int64_t min_s, const char* help) {
+    return Option(name, seconds, "DURATION", help)
+        .Duration()
+        .Range(min_s, int64_t{36'500} * 86'400);
+  };
+  return {
+      .name = "archive",
+      .description = "Archive backups and all later writes for point-in-time recovery",
+      .flags =
+          {
+              Argument("dir", &o.dir, "A local directory, or s3://BUCKET/PREFIX").Required(),
+              duration("--backup-every", &o.backup_every_s, 1,
+                       "Take a backup this often (default 24h)"),
+              duration("--retain", &o.retain_s, 1, "How far back a restore can reach (default 7d)"),
+              duration("--drill-every", &o.drill_every_s, 0,
+                       "Restore the archive in memory this often (default 24h; 0s: never)"),
+              Option("--poll-ms", &o.poll_ms, "MS", "Fetch new entries this often (default 1000)")
+                  .Range(1, 3'600'000),
+              Switch("--local", &o.local, "Archive only the shard of --node"),
+              Switch("--once", &o.once, "Catch up, take a backup if one is due, and exit"),
+              KeyFileFlag(&v->key_source),
+              KeyCommandFlag(&v->key_source),
+          },
+      .footer = "docs/guides/backup.md describes the whole procedure.",
+      .run =
+          [v](const Globals& globals) {
+            return WithKeys(v->key_source, [&](const MasterKeys& keys) {
+              return RunArchiveCommand(v->options, globals, keys);
+            });
+          },
+  };
 }
 
 }  // namespace kiwi::ctl

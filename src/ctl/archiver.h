@@ -7,6 +7,7 @@
 #include <string>
 
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
@@ -28,5 +29,7 @@ struct ArchiverOptions {
 // network failure, and returns only if errors that need an operator have stopped all shards. The
 // process may be killed at any moment.
 Status RunArchiver(const ArchiverOptions& options, Clock* clock);
+
+Subcommand ArchiveSubcommand();
 
 }  // namespace kiwi::ctl

@@ -58,11 +58,26 @@ Status UploadBackupFile(const std::string& path, const std::string& url) {
   return backup::s3::Upload(url, *file);
 }
 
+// Checks that a verified file is still there under its final name. A FUSE mount may lose track of a
+// file that is renamed before its upload.
+Status ReadBack(const std::string& path, uint64_t bytes) {
+  const auto file = backup::OpenFile(path);
+  const Result<std::string> end =
+      file.ok() ? (*file)->ReadUpTo(bytes - 1, 2) : Result<std::string>(file.status());
+  KIWI_RETURN_IF_ERROR(end.status().WithContext("the backup cannot be read back"));
+  if (end->size() == 1) return {};
+  return {StatusCode::kIo, "the backup cannot be read back: " + path + " has changed its size"};
+}
+
 // Calls `fetch` with the path of the file that it must write. That path is `location` itself,
 // unless the file has to be uploaded to a bucket.
 Result<BackupSummary> SaveTo(const std::string& location,
                              FunctionRef<Result<BackupSummary>(const std::string&)> fetch) {
-  if (!backup::InBucket(location)) return fetch(location);
+  if (!backup::InBucket(location)) {
+    KIWI_ASSIGN_OR_RETURN(const BackupSummary summary, fetch(location));
+    KIWI_RETURN_IF_ERROR(ReadBack(location, summary.bytes));
+    return summary;
+  }
   KIWI_ASSIGN_OR_RETURN(const backup::Kind kind, backup::KindOf(location));
   if (location.ends_with('/') || location.find('/', backup::s3::kScheme.size()) == location.npos)
     return Status(StatusCode::kInvalidArgument, "name the backup, as in s3://bucket/prefix/name");
@@ -485,6 +500,25 @@ Status FetchFolderToBucket(const ClusterClientOptions& options, const std::strin
   return {};
 }
 
+// Moves the files one by one, because a mount of a bucket cannot be trusted to rename a folder:
+// rclone then fails to open the files that it has not uploaded yet. The manifest goes last, because
+// it marks the backup as complete.
+Status MoveBackupFiles(const std::string& from, const std::string& to) {
+  const auto move = [&](const std::string& name) -> Status {
+    KIWI_ASSIGN_OR_RETURN(auto file, backup::OpenFile(from + name));
+    const uint64_t bytes = file->size();
+    file.reset();  // SMB cannot rename an open file.
+    KIWI_RETURN_IF_ERROR(storage::Move(from + name, to + name));
+    return ReadBack(to + name, bytes);
+  };
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(to));
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(from));
+  for (const std::string& name : names) {
+    if (name.starts_with(kShardFilePrefix)) KIWI_RETURN_IF_ERROR(move("/" + name));
+  }
+  return move(kFolderManifest);
+}
+
 Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
                          const BackupKeys& keys, Clock* clock) {
   if (backup::InBucket(path)) return FetchFolderToBucket(options, path, keys, clock);
@@ -503,7 +537,7 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
     return {StatusCode::kInvalidArgument, partial + " exists, and is not an unfinished backup"};
   }
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(partial));
-  KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::Take(partial));
+  KIWI_ASSIGN_OR_RETURN(auto lock, storage::DirectoryLock::Take(partial));
   // Remove the remains of an interrupted backup.
   for (const std::string& name : storage::NamesIn(partial)) {
     if (name == storage::DirectoryLock::kFileName) continue;
@@ -511,12 +545,15 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
   }
   FolderFetcher fetcher(options, partial, keys, clock);
   Status status = fetcher.Run();
-  if (status.ok()) status = storage::Move(partial, whole);
+  if (status.ok() && storage::Exists(whole))
+    status = {StatusCode::kInvalidArgument, path + " exists already"};
   if (status.ok()) {
-    fetcher.Finish(path);
-    return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
+    status = MoveBackupFiles(partial, whole);
+    if (!status.ok()) (void)storage::RemoveAll(whole);
   }
+  lock.reset();  // NFS cannot remove a folder with an open file.
   (void)storage::RemoveAll(partial);
+  if (status.ok()) fetcher.Finish(path);
   return status.WithContext("no backup was made");
 }
 
@@ -610,6 +647,36 @@ Result<std::vector<std::string>> ExpandBackupFolders(const std::vector<std::stri
     }
   }
   return files;
+}
+
+Subcommand BackupSubcommand() {
+  struct Values : BackupOptions {
+    storage::KeySource key_source;
+  };
+  const auto v = std::make_shared<Values>();
+  return {
+      .name = "backup",
+      .description = "Save a backup of the cluster",
+      .flags =
+          {
+              Argument("file", &v->path,
+                       "A new file, a new directory for shards, or s3://BUCKET/NAME")
+                  .Required(),
+              Switch("--local", &v->local, "Save only the shard of --node, into a file"),
+              Switch("--stale", &v->stale,
+                     "Back up the node's data even if it may lack acknowledged writes"),
+              KeyFileFlag(&v->key_source),
+              KeyCommandFlag(&v->key_source),
+          },
+      .run =
+          [v](const Globals& globals) {
+            return WithKeys(v->key_source, [&](const MasterKeys& keys) {
+              v->keys = keys;
+              VolunteerForOomKiller();
+              return ExitCode(Backup(globals.cluster, *v, &SystemClock()));
+            });
+          },
+  };
 }
 
 }  // namespace kiwi::ctl

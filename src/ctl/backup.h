@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
@@ -48,5 +49,7 @@ Status CheckBackupFolder(const std::string& path, const BackupKeys& keys);
 // Returns `paths`, with each backup folder verified and replaced by the files of its shards.
 Result<std::vector<std::string>> ExpandBackupFolders(const std::vector<std::string>& paths,
                                                      const BackupKeys& keys);
+
+Subcommand BackupSubcommand();
 
 }  // namespace kiwi::ctl

@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <functional>
 #include <iterator>
 #include <map>
 #include <memory>
@@ -236,6 +237,68 @@ Status RotateKey(const ClusterClientOptions& node, Clock* clock) {
 Status ListKeyFile(const KeyOptions& options) {
   KIWI_ASSIGN_OR_RETURN(const KeyFile file, OpenFilledKeyFile(options.file));
   return PrintKeys(file);
+}
+
+// --- the command line ---
+
+namespace {
+
+// Returns a subcommand of `key`. `flags` must point into `options`.
+Subcommand OnKeyFile(const char* name, const char* description,
+                     const std::shared_ptr<KeyOptions>& options, const std::vector<Flag>& flags,
+                     std::function<Status(const Globals&)> edit) {
+  Subcommand command{
+      .name = name,
+      .description = description,
+      .flags = {Argument("file", &options->file, "The key file").Required()},
+      .footer = "docs/guides/security.md describes the whole procedure.",
+      .run = [options, run = std::move(edit)](
+                 const Globals& globals) { return RunOffline([&] { return run(globals); }); },
+  };
+  command.Add(flags);
+  return command;
+}
+
+}  // namespace
+
+Subcommand KeySubcommand() {
+  const auto v = std::make_shared<KeyOptions>();
+  const std::vector<Flag> add_flags = {
+      Argument("id", &v->names, "Instead of a new key, use the file's key with this id, or none")
+          .Count(1, 1),
+      Option("--from", &v->from, "FILE", "Add the keys of this file instead of a new key")
+          .Excludes({"id"}),
+      Switch("--decrypt-only", &v->decrypt_only, "Add the keys last, so that they only decrypt"),
+  };
+  const std::vector<Flag> retire_flags = {
+      Argument("id", &v->names, "The keys to retire (default: all but the first)"),
+      Option("--keep-for", &v->keep_for, "PATH...",
+             "Refuse if these backups, archives or data directories need the keys"),
+  };
+  Subcommand command{.name = "key", .description = "Create, add and retire master keys"};
+  command.subcommands = {
+      OnKeyFile("create", "Create a key file with a new key, unless it already has keys", v, {},
+                [v](const Globals&) { return CreateKeyFile(*v); }),
+      OnKeyFile("add", "Add a new key as the first key, for use by rotate-key", v, add_flags,
+                [v](const Globals&) { return AddKeys(*v); }),
+      OnKeyFile(
+          "retire", "Move keys that no member needs to FILE.retired", v, retire_flags,
+          [v](const Globals& globals) { return RetireKeys(*v, globals.cluster, &SystemClock()); }),
+      OnKeyFile("list", "Show the ids of the keys", v, {},
+                [v](const Globals&) { return ListKeyFile(*v); }),
+  };
+  return command;
+}
+
+Subcommand RotateKeySubcommand() {
+  return {
+      .name = "rotate-key",
+      .description = "Re-encrypt the data of --node with the first key in its key file",
+      .run =
+          [](const Globals& globals) {
+            return ExitCode(RotateKey(globals.cluster, &SystemClock()));
+          },
+  };
 }
 
 }  // namespace kiwi::ctl

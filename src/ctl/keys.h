@@ -8,6 +8,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -33,5 +34,8 @@ Status ListKeyFile(const KeyOptions& options);
 // Makes one node re-encrypt its data with the first key in its key file, and prints which keys the
 // node no longer needs.
 Status RotateKey(const ClusterClientOptions& node, Clock* clock);
+
+Subcommand KeySubcommand();
+Subcommand RotateKeySubcommand();
 
 }  // namespace kiwi::ctl

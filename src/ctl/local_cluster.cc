@@ -588,4 +588,42 @@ Status RunLocalCluster(LocalClusterOptions options, Clock* clock) {
   return status;
 }
 
+Subcommand ClusterSubcommand() {
+  const auto v = std::make_shared<LocalClusterOptions>();
+  v->server = SiblingServer();
+  const Subcommand create{
+      .name = "create",
+      .description = "Run three nodes, or several shards, until Ctrl-C",
+      .flags =
+          {
+              Option("--dir", &v->dir, "", "Directory for data and logs").ShowDefault(),
+              Option("--shards", &v->shards, "COUNT", "Number of shards").Range(1, 32),
+              Option("--nodes", &v->nodes, "COUNT",
+                     "Nodes in the cluster or in each shard (default 3)")
+                  .Range(1, 9),
+              Switch("--extra", &v->extra,
+                     "Run uninitialized nodes (ports 7101 and up) to add as a shard")
+                  .Excludes({"--shards"}),
+              Option("--ports", &v->ports, "A,B,C",
+                     "Client ports; only the first with --shards, --nodes or --extra (7001)")
+                  .CommaSeparated()
+                  .Range(1, 55'535),
+              Switch("--tls", &v->tls, "Create a test CA, and use only TLS"),
+              Option("--server", &v->server, "", "Path of kiwi-server"),
+          },
+      .footer = "Arguments after -- are passed to every kiwi-server.",
+      .run =
+          [v](const Globals& globals) {
+            v->server_args = globals.server_args;
+            v->connect = globals.cluster.connect;
+            v->tls |= v->connect.tls != nullptr;
+            return ExitCode(RunLocalCluster(*v, &SystemClock()));
+          },
+  };
+  return {.name = "cluster",
+          .description = "Run a cluster on this machine",
+          .server_args = ServerArgs::kAfterDashes,
+          .subcommands = {create}};
+}
+
 }  // namespace kiwi::ctl

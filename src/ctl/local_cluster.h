@@ -8,6 +8,7 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "ctl/subcommand.h"
 #include "net/client/client.h"
 
 namespace kiwi::ctl {
@@ -33,5 +34,7 @@ struct LocalClusterOptions {
 // or the last node exits. If one node exits, that is reported and the others keep running. The
 // nodes stop with this process, even if it is killed.
 Status RunLocalCluster(LocalClusterOptions options, Clock* clock);
+
+Subcommand ClusterSubcommand();
 
 }  // namespace kiwi::ctl

@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 #include <spdlog/fmt/ranges.h>
 
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <set>
 #include <utility>
@@ -12,6 +13,7 @@
 #include "ctl/findings.h"
 #include "ctl/member.h"
 #include "ctl/output.h"
+#include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -68,6 +70,31 @@ Status OkToStop(const ClusterClientOptions& options, const std::vector<std::stri
     if (!deadline.Pause(200ms)) return {StatusCode::kUnavailable, why};
     if (std::exchange(noted, why) != why) PrintNote("waiting, because " + why);
   }
+}
+
+Subcommand OkToStopSubcommand() {
+  struct Values {
+    Words ids;
+    bool wait = false;
+  };
+  const auto v = std::make_shared<Values>();
+  return {
+      .name = "ok-to-stop",
+      .description = "Check that a node can stop without costing the quorum",
+      .flags =
+          {
+              Argument("id", &v->ids, "The members that are to stop together (default: --node)"),
+              Switch("--wait", &v->wait,
+                     "Wait until they may stop, or until --timeout if it is given"),
+          },
+      .footer =
+          "Exit codes: 0 yes, 1 no. The answer reserves nothing, so ask again before each stop.",
+      .run =
+          [v](const Globals& globals) {
+            if (const Status one = AnnounceShard(globals.cluster); !one.ok()) return ExitCode(one);
+            return ExitCode(OkToStop(globals.cluster, v->ids, v->wait ? globals.wait_limit_ms : 0));
+          },
+  };
 }
 
 }  // namespace kiwi::ctl

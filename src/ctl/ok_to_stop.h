@@ -9,6 +9,7 @@
 
 #include "base/status.h"
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -18,5 +19,7 @@ namespace kiwi::ctl {
 // cluster that is too small to spare a voter.
 Status OkToStop(const ClusterClientOptions& options, const std::vector<std::string>& ids,
                 std::optional<int64_t> wait_ms);
+
+Subcommand OkToStopSubcommand();
 
 }  // namespace kiwi::ctl

@@ -5,10 +5,12 @@
 #include "ctl/restore_keys.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <span>
@@ -337,6 +339,93 @@ class KeyRestorer {
 Status RestoreKeys(const ClusterClientOptions& cluster, const RestoreKeysOptions& options,
                    Clock* clock) {
   return KeyRestorer(cluster, &options, clock).Run();
+}
+
+// --- the command line ---
+
+namespace {
+
+struct RestoreFlags : RestoreKeysOptions {
+  std::string dir;
+  storage::KeySource key_source;
+};
+
+// Replaces this process with a kiwi-server that restores into the new directory.
+int StartClone(const RestoreFlags& flags, const Globals& globals) {
+  const storage::KeySource& keys = flags.key_source;
+  Words args = {SiblingServer(), "--dir", flags.dir, "--restore-from", flags.source};
+  if (!keys.file.empty()) args.insert(args.end(), {"--key-file", keys.file});
+  if (!keys.command.empty()) args.insert(args.end(), {"--key-command", keys.command});
+  args.insert(args.end(), globals.server_args.begin(), globals.server_args.end());
+  if (!flags.until_index.empty()) args.insert(args.end(), {"--until-index", flags.until_index});
+  if (!flags.until_time.empty()) args.insert(args.end(), {"--until-time", flags.until_time});
+  if (flags.keep_ttl) args.emplace_back("--keep-ttl");
+  if (!globals.tier_dir.empty()) {
+    args.insert(args.end(), {"--storage.tier-memory", globals.tier_memory, "--storage.tier-dir",
+                             globals.tier_dir});
+  }
+  // Translate the key flags here, because those after DIR have bypassed kiwi-ctl's parser.
+  for (std::string& arg : args) {
+    const std::string name = arg.substr(0, arg.find('='));
+    if (name == "--key-file" || name == "--key-command") arg.insert(2, "storage.encryption-");
+  }
+  std::vector<char*> argv;
+  argv.reserve(args.size() + 1);
+  for (std::string& arg : args) argv.push_back(arg.data());
+  argv.push_back(nullptr);
+  // Emit an event now, because after execv this process can no longer print its JSON result.
+  if (JsonEnabled()) PrintEvent("", {{"event", "starting"}, {"dir", flags.dir}});
+  execv(argv[0], argv.data());
+  return Fail("cannot start " + args[0]);
+}
+
+int RunRestore(RestoreFlags flags, const Globals& globals) {
+  if (!flags.dir.empty()) return StartClone(flags, globals);
+  if (flags.patterns.empty())
+    return Fail("give --match to restore keys, or a new directory to start a clone");
+  return WithKeys(flags.key_source, [&](const MasterKeys& keys) {
+    flags.keys = keys;
+    flags.yes = globals.yes;
+    return RunOffline([&] { return RestoreKeys(globals.cluster, flags, &SystemClock()); });
+  });
+}
+
+}  // namespace
+
+Subcommand RestoreSubcommand() {
+  const auto v = std::make_shared<RestoreFlags>();
+  return {
+      .name = "restore",
+      .description = "Copy keys back from a backup or an archive, or start a clone",
+      .flags =
+          {
+              Argument("source", &v->source, "The backup or the archive").Required(),
+              Argument("dir", &v->dir, "A new data directory for a clone"),
+              Option("--match", &v->patterns, "PATTERN",
+                     "Copy the matching keys into the running cluster; may be repeated")
+                  .Repeatable()
+                  .Excludes({"dir"}),
+              Switch("--keep-existing", &v->keep_existing, "Only create missing keys")
+                  .Needs({"--match"}),
+              Option("--to-prefix", &v->to_prefix, "PREFIX", "Put this before the name of each key")
+                  .Needs({"--match"}),
+              Option("--to-db", &v->to_db, "N", "Restore all keys into this database")
+                  .Needs({"--match"}),
+              Option("--until-index", &v->until_index, "INDEX[:RECORD]",
+                     "Stop before this command"),
+              Option("--until-time", &v->until_time, "TIME",
+                     "Stop before a time like 2026-03-01T12:00:00Z"),
+              Switch("--keep-ttl", &v->keep_ttl,
+                     "Give keys the TTL that remained at the restore point"),
+              KeyFileFlag(&v->key_source, "The master keys of the backup and the clone"),
+              KeyCommandFlag(&v->key_source),
+          },
+      .footer =
+          "With --match, it is safe to interrupt this command and run it again.\n"
+          "All arguments after DIR are passed to kiwi-server.",
+      .server_args = ServerArgs::kAfterArguments,
+      .run = [v](const Globals& globals) { return RunRestore(*v, globals); },
+  };
 }
 
 }  // namespace kiwi::ctl

@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -32,5 +33,7 @@ struct RestoreKeysOptions {
 // matches, or if some keys cannot be restored; in that case all others are restored.
 Status RestoreKeys(const ClusterClientOptions& cluster, const RestoreKeysOptions& options,
                    Clock* clock);
+
+Subcommand RestoreSubcommand();
 
 }  // namespace kiwi::ctl

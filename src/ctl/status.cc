@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <future>
 #include <map>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <set>
 #include <utility>
@@ -715,6 +716,41 @@ Status ShowTrace(const ClusterClientOptions& options, const std::string& id) {
   }
   Print(text, {{"trace", id}});
   return {};
+}
+
+Subcommand StatusSubcommand() {
+  struct Values {
+    bool wait = false;
+    bool local = false;
+  };
+  const auto v = std::make_shared<Values>();
+  return {
+      .name = "status",
+      .description = "Show the members, their conditions, and whether the cluster is healthy",
+      .flags =
+          {
+              Switch("--wait", &v->wait, "Wait until every member serves and has applied the log"),
+              Switch("--local", &v->local, "Report only on the shard of --node"),
+          },
+      .footer =
+          "Exit codes: 0 healthy, 3 degraded, 1 down (some writes cannot commit) or unreachable.\n"
+          "With --wait: 0 once every member serves, 1 if --timeout is given and has passed.",
+      .run =
+          [v](const Globals& globals) {
+            if (!v->wait) return ShowStatus(globals.cluster, v->local, &SystemClock());
+            return AwaitSettled(globals.cluster, v->local, globals.wait_limit_ms, &SystemClock());
+          },
+  };
+}
+
+Subcommand TraceSubcommand() {
+  const auto id = std::make_shared<std::string>();
+  return {
+      .name = "trace",
+      .description = "Show the steps of traced requests on all nodes",
+      .flags = {Argument("id", id.get(), "The id that a client set with CLIENT TRACE").Required()},
+      .run = [id](const Globals& globals) { return ExitCode(ShowTrace(globals.cluster, *id)); },
+  };
 }
 
 }  // namespace kiwi::ctl

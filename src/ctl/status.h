@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "ctl/cluster_client.h"
 #include "ctl/shards/topology.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -38,5 +39,8 @@ std::string DescribeCluster(const Value& status);
 
 // Queries all shards, and formats the shards and their nodes as tables.
 std::string DescribeShards(Topology topology, const ClusterClientOptions& options, Clock* clock);
+
+Subcommand StatusSubcommand();
+Subcommand TraceSubcommand();
 
 }  // namespace kiwi::ctl

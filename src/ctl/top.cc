@@ -117,4 +117,14 @@ Status ShowTop(const ClusterClientOptions& options, Clock* clock) try {
   return {StatusCode::kSerialization, "the node has sent a malformed report"};
 }
 
+Subcommand TopSubcommand() {
+  return {
+      .name = "top",
+      .description = "Show which keys, commands and clients take the cluster's memory and time",
+      .footer = "On a terminal, it runs until Ctrl-C. Otherwise it prints one complete report.",
+      .run =
+          [](const Globals& globals) { return ExitCode(ShowTop(globals.cluster, &SystemClock())); },
+  };
+}
+
 }  // namespace kiwi::ctl

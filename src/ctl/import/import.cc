@@ -2,6 +2,7 @@
 
 #include <csignal>
 #include <functional>
+#include <memory>
 #include <set>
 #include <string>
 #include <utility>
@@ -17,6 +18,7 @@
 #include "ctl/import/server_import.h"
 #include "ctl/import/target.h"
 #include "ctl/output.h"
+#include "ctl/url.h"
 #include "keyspace/rdb/format/file_reader.h"
 #include "keyspace/state_kinds.h"
 #include "storage/fs/filesystem.h"
@@ -198,6 +200,86 @@ int Import(const ImportOptions& options, Clock* clock) {
   if (options.unpause || options.finish) return ExitCode(status);
   return ExitCode(
       status.WithContext(target.begun() ? "the import is not complete" : "Kiwi is unchanged"));
+}
+
+// --- the command line ---
+
+namespace {
+
+std::vector<Flag> FlagsForImport(ImportOptions* v) {
+  return {
+      Argument("source", &v->source,
+               "redis[s]://[user:password@]host:port, an RDB file, an AOF or its directory"),
+      Option("--master", &v->master_name, "",
+             "The name of the master, if the source is a Sentinel that watches several"),
+      Switch("--dry-run", &v->dry_run,
+             "Change nothing, and report what the import needs and what it would do"),
+      Switch("--cutover", &v->cutover,
+             "Catch up, compare, pause the source's writes, and watch the clients move"),
+      Switch("--follow", &v->follow,
+             "Forward and compare changes until Ctrl-C; with --cutover, until SIGUSR1"),
+      Switch("--no-watch", &v->no_watch, "Do not wait for the clients to move")
+          .Needs({"--cutover"}),
+      Switch("--until-stopped", &v->until_stopped, "Keep following while the source is unreachable")
+          .Needs({"--follow"}),
+      Switch("--flush", &v->flush, "Delete the keys and functions in Kiwi first"),
+      Switch("--keep-going", &v->keep_going, "Report and skip anything that cannot be imported"),
+      Switch("--skip-users", &v->skip_users, "Do not copy ACL users"),
+      Switch("--widen-users", &v->widen_users,
+             "Let Kiwi's users gain the rights that they have in the source")
+          .Excludes({"--skip-users"}),
+      Switch("--skip-settings", &v->skip_settings,
+             "Do not copy settings, such as the eviction policy"),
+      Switch("--skip-compare", &v->skip_compare, "Do not compare Kiwi's data with the source"),
+      Switch("--finish", &v->finish,
+             "Only end the import mode of an abandoned import, and keep its data")
+          .Excludes({"source", "--dry-run", "--cutover", "--follow", "--flush"}),
+      Switch("--unpause", &v->unpause, "Only resume writes on the source, to roll back a cutover")
+          .Excludes({"--dry-run", "--cutover", "--follow", "--flush", "--finish"}),
+  };
+}
+
+// Loads the TLS settings of the source from `own`, or else from `global`. Returns true if it has
+// used `global`.
+Result<bool> PrepareSourceTls(const TlsFlags& own, const TlsFlags& global, ImportOptions* options) {
+  const bool use_tls = IsTlsUrl(options->source);
+  client::ConnectOptions& connect = options->source_connect;
+  connect.tls_advice = use_tls ? "use redis:// for the source" : "use rediss:// for the source";
+  connect.ca_advice = "pass the source's CA with --source-cacert";
+  if (!use_tls) {
+    if (!own.given()) return false;
+    return Status(StatusCode::kInvalidArgument, "the --source- flags need a rediss:// source");
+  }
+  KIWI_RETURN_IF_ERROR(EnableTls(own.given() ? own : global, &connect));
+  return !own.given();
+}
+
+}  // namespace
+
+Subcommand ImportSubcommand() {
+  struct Values : ImportOptions {
+    TlsFlags source_tls;
+  };
+  const auto v = std::make_shared<Values>();
+  Subcommand command{
+      .name = "import",
+      .description = "Import all data from Redis or Valkey",
+      .flags = FlagsForImport(v.get()),
+      .footer =
+          "The password of the source can also be set in KIWI_IMPORT_AUTH, and that of its\n"
+          "Sentinels in KIWI_IMPORT_SENTINEL_AUTH.\n"
+          "Without --source- flags, rediss:// uses --cacert, --cert, --key, --sni and --insecure.",
+      .prepare_tls =
+          [v](const TlsFlags& tls) { return PrepareSourceTls(v->source_tls, tls, v.get()); },
+      .run =
+          [v](const Globals& globals) {
+            v->cluster = globals.cluster;
+            v->yes = globals.yes;
+            return Import(*v, &SystemClock());
+          },
+  };
+  command.Add(FlagsForTls("--source-", &v->source_tls));
+  return command;
 }
 
 }  // namespace kiwi::ctl

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -41,5 +42,7 @@ struct ImportSignals {
 // Installs signal handlers and runs the import. Returns the exit code: 0 if everything was
 // imported, 1 if the import failed or skipped something, and 2 if the outcome is unknown.
 int Import(const ImportOptions& options, Clock* clock);
+
+Subcommand ImportSubcommand();
 
 }  // namespace kiwi::ctl

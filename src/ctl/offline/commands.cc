@@ -6,6 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstdio>
+#include <functional>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -31,6 +32,7 @@
 #include "commands/core/redact.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_call.h"
+#include "ctl/backup.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
 #include "datadir/apply_mark.h"
@@ -724,6 +726,87 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
         "those that their clients saw");
   }
   return {};
+}
+
+// --- the command line ---
+
+namespace {
+
+// Returns a subcommand that reads the files that `source_help` describes.
+Subcommand OnFiles(const char* name, const char* description, const char* source_help,
+                   std::function<Status(const OfflineSource&)> run) {
+  struct Values {
+    OfflineSource source;
+    storage::KeySource key_source;
+  };
+  const auto v = std::make_shared<Values>();
+  Subcommand command{.name = name, .description = description};
+  command.flags = {
+      Argument("source", &v->source.path, source_help).Required(),
+      Option("--log-dir", &v->source.log_dir, "DIR", "The node's log, if it was moved or copied"),
+      KeyFileFlag(&v->key_source),
+      KeyCommandFlag(&v->key_source),
+  };
+  command.run = [v, read = std::move(run)](const Globals&) {
+    return WithKeys(v->key_source, [&](const MasterKeys& keys) {
+      v->source.keys = keys;
+      return RunOffline([&] {
+        // Report a bucket's failure before it can be mistaken for another kind of source.
+        KIWI_RETURN_IF_ERROR(backup::KindOf(v->source.path).status());
+        return read(v->source);
+      });
+    });
+  };
+  return command;
+}
+
+}  // namespace
+
+Subcommand CheckSubcommand() {
+  return OnFiles("check", "Check a data directory, a backup or an archive for corruption",
+                 "The data directory of a stopped node, a backup, or an archive",
+                 [](const OfflineSource& source) {
+                   return IsBackupFolder(source.path) ? CheckBackupFolder(source.path, source.keys)
+                                                      : CheckData(source);
+                 });
+}
+
+Subcommand LogSubcommand() {
+  const auto v = std::make_shared<LogFilter>();
+  Subcommand command =
+      OnFiles("log", "List the commands in an archive or in the log of a stopped node",
+              "The archive or the data directory",
+              [v](const OfflineSource& source) { return ListLog(source, *v); });
+  command.Add({
+      Option("--from", &v->from, "INDEX", "Start at this entry"),
+      Option("--to", &v->to, "INDEX", "End at this entry"),
+      Option("--from-time", &v->from_time, "TIME", "Start at this time in UTC"),
+      Option("--to-time", &v->to_time, "TIME", "End at this time in UTC"),
+      Option("--match", &v->match, "TEXT", "Show only commands and scripts that contain this text"),
+      Option("--command", &v->command, "NAME", "Show only this command"),
+      Switch("--whole", &v->whole, "Do not truncate arguments"),
+  });
+  return command;
+}
+
+Subcommand SalvageSubcommand() {
+  struct Values {
+    std::string file;
+    bool drop_unloadable_keys = false;
+  };
+  const auto v = std::make_shared<Values>();
+  Subcommand command = OnFiles("salvage", "Make a backup of data that no node can load",
+                               "The data directory of a stopped node, or a backup",
+                               [v](const OfflineSource& source) {
+                                 return Salvage(source, v->drop_unloadable_keys, v->file);
+                               });
+  command.Add({
+      Argument("file", &v->file, "The new backup").Required(),
+      Switch("--drop-unloadable-keys", &v->drop_unloadable_keys,
+             "Omit the keys that kiwi-ctl check reports as unloadable"),
+  });
+  command.footer = "docs/guides/recover.md#salvage describes the whole procedure.";
+  return command;
 }
 
 }  // namespace kiwi::ctl

@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "ctl/offline/stored_data.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -32,5 +33,9 @@ Status ListLog(const OfflineSource& source, const LogFilter& filter);
 // `backup`. That file is created only if a server could load it. Needs as much memory as a server.
 // Prints the keys that it drops.
 Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup);
+
+Subcommand CheckSubcommand();
+Subcommand LogSubcommand();
+Subcommand SalvageSubcommand();
 
 }  // namespace kiwi::ctl

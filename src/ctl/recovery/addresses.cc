@@ -22,6 +22,7 @@
 #include "cluster/shards/core/generation.h"
 #include "ctl/cluster_client.h"
 #include "ctl/output.h"
+#include "ctl/shards/topology.h"
 #include "raft/identity/job.h"
 
 namespace kiwi::ctl {
@@ -287,6 +288,25 @@ void IntroduceNodes(identity::Nodes& nodes, const recovery::ClusterSurvey& clust
   for (const auto& [id, group] : cluster.groups) std::ranges::copy(group.nodes, back_inserter(all));
   if (const Result<RunningMembers> members = FindRunningMembers(all); members.ok())
     (void)SendIntroduction(nodes, *members);
+}
+
+Subcommand AddressSubcommand() {
+  Subcommand command =
+      OnRaftPorts("address", "Reconnect nodes that have moved to new addresses",
+                  [](const RaftAccessOptions& access, const Globals& globals) {
+                    return WithKeys({}, [&](const MasterKeys&) {
+                      if (NamesOneMember(access.addresses)) {
+                        if (const Status one = AnnounceShard(globals.cluster); !one.ok())
+                          return ExitCode(one);
+                      }
+                      return RunOffline([&] { return ChangeAddresses(access); });
+                    });
+                  });
+  command.footer.insert(
+      0,
+      "Name the new Raft addresses of all nodes that have moved, in any shard.\n"
+      "Given ID RAFT-HOST:PORT, it tells only the shard of --node, and verifies nothing.\n");
+  return command;
 }
 
 }  // namespace kiwi::ctl

@@ -12,6 +12,7 @@
 #include "base/status.h"
 #include "cluster/recovery/survey.h"
 #include "ctl/recovery/raft_access.h"
+#include "ctl/subcommand.h"
 #include "raft/identity/protocol.h"
 
 namespace kiwi::ctl {
@@ -33,5 +34,7 @@ Status ChangeAddresses(const RaftAccessOptions& options);
 // Introduces the current members in `cluster` to each other, and does not wait for them to meet.
 // Does nothing if one member runs at two addresses.
 void IntroduceNodes(identity::Nodes& nodes, const recovery::ClusterSurvey& cluster);
+
+Subcommand AddressSubcommand();
 
 }  // namespace kiwi::ctl

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <limits>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <set>
@@ -433,6 +434,67 @@ Preview PreviewRemove(const Value& status, const std::vector<std::string>& args)
 std::string NameShard(const Value& status) {
   const bool sharded = status["sharded"].text == "yes";
   return (sharded ? "shard " + status["shard"].text + " of " : "") + NameCluster(status);
+}
+
+// --- the command line ---
+
+Subcommand CreateSubcommand() {
+  const auto v = std::make_shared<CreateOptions>();
+  Subcommand command =
+      OnRaftPorts("create", "Bootstrap a cluster from uninitialized nodes, if none exists",
+                  [v](const RaftAccessOptions& access, const Globals& globals) {
+                    return WithKeys({}, [&](const MasterKeys&) {
+                      return RunOffline([&] { return CreateCluster(access, *v, globals.yes); });
+                    });
+                  });
+  command.Add({
+      Option("--record", &v->record_file, "FILE",
+             "Save the bootstrap record here, to prevent a second bootstrap"),
+      Switch("--record-only", &v->record_only, "Only write the record file; do not change any node")
+          .Needs({"--record"}),
+      Option("--shards", &v->shards, "N",
+             "Divide the named nodes, in their order, into this many shards"),
+  });
+  return command;
+}
+
+Subcommand ReplaceSubcommand() {
+  const auto args = std::make_shared<Words>();
+  return {
+      .name = "replace",
+      .description = "Fence a member's disk and replace it with a new one",
+      .flags = {Argument("argument", args.get(), "", "ID [RAFT-HOST:PORT] | RAFT-HOST:PORT")
+                    .Count(1, 2)
+                    .Required()},
+      .footer = "Given only an address, it also brings back a node that has been removed.",
+      .run =
+          [args](const Globals& globals) {
+            const Status one = AnnounceShard(globals.cluster);
+            return ExitCode(one.ok() ? ReplaceMember(globals.cluster, *args, globals.yes) : one);
+          },
+  };
+}
+
+Subcommand AddSubcommand() {
+  return Forwarding({"add", "Add an uninitialized node as a new member", "RAFT.NODE ADD",
+                     Recipient::kLeader, "ID RAFT-HOST:PORT [CLIENT-HOST[:PORT]]", 2, 3, PreviewAdd,
+                     2});
+}
+
+Subcommand JoinSubcommand() {
+  return Forwarding({"join", "Join --node, which must be uninitialized, to a cluster",
+                     "RAFT.CLUSTER JOIN", Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kManyArgs,
+                     PreviewJoin});
+}
+
+Subcommand PromoteSubcommand() {
+  return Forwarding({"promote", "Promote a learner to voter immediately", "RAFT.NODE PROMOTE",
+                     Recipient::kLeader, "ID [force]", 1, 2, PreviewPromote});
+}
+
+Subcommand RemoveSubcommand() {
+  return Forwarding({"remove", "Remove a member permanently", "RAFT.NODE REMOVE",
+                     Recipient::kLeader, "ID [force]", 1, 2, PreviewRemove});
 }
 
 }  // namespace kiwi::ctl

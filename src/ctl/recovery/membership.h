@@ -6,7 +6,9 @@
 #include <vector>
 
 #include "base/status.h"
+#include "ctl/forwarder.h"
 #include "ctl/recovery/raft_access.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -34,12 +36,6 @@ Status CreateCluster(const RaftAccessOptions& options, const CreateOptions& crea
 Status ReplaceMember(const ClusterClientOptions& options, const std::vector<std::string>& args,
                      bool yes);
 
-// The expected effect of a command. If both fields are empty, the command is sent without asking.
-struct Preview {
-  std::string done;  // If set, the work is already done, and this message is printed.
-  std::string loss;  // If set, the operator must confirm this text. It names the cluster.
-};
-
 // The Preview functions take the RAFT.STATUS of the node that will get the command, and the
 // subcommand's arguments.
 Preview PreviewAdd(const Value& status, const std::vector<std::string>& args);
@@ -50,5 +46,12 @@ Preview PreviewRemove(const Value& status, const std::vector<std::string>& args)
 // Returns a name such as "shard 2 of cluster 17 at 10.0.0.1:6379". For a cluster without shards,
 // returns the cluster's name.
 std::string NameShard(const Value& status);
+
+Subcommand CreateSubcommand();
+Subcommand ReplaceSubcommand();
+Subcommand AddSubcommand();
+Subcommand JoinSubcommand();
+Subcommand PromoteSubcommand();
+Subcommand RemoveSubcommand();
 
 }  // namespace kiwi::ctl

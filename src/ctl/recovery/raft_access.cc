@@ -143,4 +143,31 @@ Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt) {
   }
 }
 
+Subcommand OnRaftPorts(const char* name, const char* description,
+                       std::function<int(const RaftAccessOptions&, const Globals&)> run) {
+  const auto v = std::make_shared<RaftAccessOptions>();
+  return {
+      .name = name,
+      .description = description,
+      .flags =
+          {
+              Argument("address", &v->addresses, "The nodes (default: ask --node)",
+                       "RAFT-HOST:PORT..."),
+              Option("--secret-file", &v->secret_file, "FILE",
+                     "The nodes' raft.secret (default: $KIWI_RAFT_SECRET[_FILE])"),
+              Switch("--plain-raft", &v->plain, "Do not use TLS on Raft ports, even with --cert"),
+          },
+      .footer =
+          "If tls-cluster is enabled, pass a node's certificate with --cert, --key and --cacert.\n"
+          "It is safe to interrupt this command and run it again.",
+      .prepare_tls = [](const TlsFlags&) -> Result<bool> { return true; },
+      .run =
+          [v, act = std::move(run)](const Globals& globals) {
+            v->cluster = globals.cluster;
+            v->tls = globals.tls;
+            return act(*v, globals);
+          },
+  };
+}
+
 }  // namespace kiwi::ctl

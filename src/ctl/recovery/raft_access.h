@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -12,6 +13,7 @@
 #include "base/function_ref.h"
 #include "base/status.h"
 #include "ctl/cluster_client.h"
+#include "ctl/subcommand.h"
 #include "raft/identity/protocol.h"
 
 namespace kiwi::ctl {
@@ -35,5 +37,10 @@ Result<RaftAccess> OpenRaftAccess(const RaftAccessOptions& options);
 
 // Repeats `attempt` while it returns kBusy, for at most `timeout_ms`. Returns its last result.
 Status RetryWhileBusy(int64_t timeout_ms, FunctionRef<Status()> attempt);
+
+// Returns a subcommand that connects to raft ports, with the flags for that. `run` gets the options
+// that result from them, and returns the exit code.
+Subcommand OnRaftPorts(const char* name, const char* description,
+                       std::function<int(const RaftAccessOptions&, const Globals&)> run);
 
 }  // namespace kiwi::ctl

@@ -41,10 +41,12 @@
 #include "commands/core/feature_level.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "ctl/backup.h"
+#include "ctl/forwarder.h"
 #include "ctl/offline/stored_data.h"
 #include "ctl/output.h"
 #include "ctl/progress.h"
 #include "ctl/recovery/addresses.h"
+#include "ctl/recovery/membership.h"
 #include "ctl/recovery/watch.h"
 #include "ctl/status.h"
 #include "keyspace/state_kinds.h"
@@ -1336,6 +1338,87 @@ Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) 
   // A lost reply to a call that changes nothing leaves nothing in doubt.
   if (status.code() != StatusCode::kUnknownOutcome || recovery.begun()) return status;
   return {StatusCode::kNetwork, std::string(status.message())};
+}
+
+// --- the command line ---
+
+namespace {
+
+Preview PreviewSkipPoison(const Value& status, const Words& args) {
+  return {.loss = fmt::format("This will skip the record {} on all nodes of {}.\n"
+                              "If a node has finished it, an acknowledged write may be undone.\n"
+                              "To retry the record instead, restart the nodes; see "
+                              "docs/guides/recover.md#poison-records.",
+                              args.front(), NameShard(status))};
+}
+
+constexpr Forwarder kSkipPoison = {"", "", "RAFT.SKIP_POISON", Recipient::kLeader, "",
+                                   1,  1,  PreviewSkipPoison};
+
+struct RecoverFlags : RecoverOptions {
+  std::string poison_position;
+  storage::KeySource key_source;
+};
+
+std::vector<Flag> FlagsForRecover(RecoverFlags* v) {
+  return {
+      Option("--shard", &v->shard, "N", "Recover only this shard"),
+      Option("--lost", &v->lost, "N",
+             "Continue although this shard is unreachable; may be repeated")
+          .Repeatable(),
+      Option("--from", &v->from, "PATH", "Roll back to this backup or archive; may be repeated")
+          .Repeatable(),
+      Option("--until-index", &v->until_index, "INDEX[:RECORD]", "Stop before this command")
+          .Needs({"--from"}),
+      Option("--until-time", &v->until_time, "TIME", "Stop before a time like 2026-03-01T12:00:00Z")
+          .Needs({"--from"}),
+      Switch("--keep-ttl", &v->keep_ttl, "Give keys the TTL that remained at the restore point")
+          .Needs({"--from"}),
+      Option("--from-node", &v->from_node, "ID", "Recover from the data of this member")
+          .Excludes({"--from"}),
+      Switch("--empty", &v->empty, "Recover with an empty keyspace")
+          .Excludes({"--from", "--from-node"}),
+      Option("--set-password-file", &v->password_file, "FILE",
+             "Give the default user this password, and delete all other users"),
+      Option("--generation", &v->generation, "N",
+             "Refuse to recover a generation later than this one")
+          .Range(1, 10'000),
+      Switch("--waive", &v->waive, "Let a shard serve without its witness")
+          .Excludes({"--from", "--from-node", "--empty", "--set-password-file"}),
+      Option("--plan", &v->plan, "HASH", "Run the plan only if it has this hash; overrides --yes"),
+      Option("--skip-poison", &v->poison_position, "INDEX:RECORD",
+             "Skip the record at which the cluster is stuck, even if it was acknowledged")
+          .Excludes({"--from", "--from-node", "--empty", "--set-password-file", "--waive",
+                     "--shard", "--lost", "--generation", "--plan", "address"}),
+      Switch("--cancel", &v->cancel, "Cancel the recovery that the nodes have stored")
+          .Excludes({"--from", "--from-node", "--empty", "--set-password-file", "--waive",
+                     "--shard", "--lost", "--generation", "--plan", "--skip-poison"}),
+      KeyFileFlag(&v->key_source),
+      KeyCommandFlag(&v->key_source),
+  };
+}
+
+}  // namespace
+
+Subcommand RecoverSubcommand() {
+  const auto v = std::make_shared<RecoverFlags>();
+  Subcommand command =
+      OnRaftPorts("recover", "Recover from quorum or data loss, or roll back to a backup",
+                  [v](const RaftAccessOptions& access, const Globals& globals) {
+                    return WithKeys(v->key_source, [&](const MasterKeys& keys) {
+                      if (!v->poison_position.empty())
+                        return ExitCode(Forward(globals.cluster, kSkipPoison, {v->poison_position},
+                                                globals.yes));
+                      v->yes = globals.yes && v->plan.empty();
+                      v->keys = keys;
+                      VolunteerForOomKiller();
+                      return RunOffline([&] { return Recover(access, *v); });
+                    });
+                  });
+  command.Add(FlagsForRecover(v.get()));
+  // --skip-poison connects only to a client port.
+  command.prepare_tls = [v](const TlsFlags&) -> Result<bool> { return v->poison_position.empty(); };
+  return command;
 }
 
 }  // namespace kiwi::ctl

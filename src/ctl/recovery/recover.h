@@ -10,6 +10,7 @@
 #include "backup/frame.h"
 #include "base/status.h"
 #include "ctl/recovery/raft_access.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -35,5 +36,7 @@ struct RecoverOptions {
 // Runs the recovery, and prints its plan and outcome. Returns kUnknownOutcome if the job is stored,
 // but makes no progress.
 Status Recover(RaftAccessOptions access, const RecoverOptions& options);
+
+Subcommand RecoverSubcommand();
 
 }  // namespace kiwi::ctl

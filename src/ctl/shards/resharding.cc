@@ -4,12 +4,14 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "ctl/forwarder.h"
 #include "ctl/output.h"
 #include "ctl/shards/topology.h"
 
@@ -539,6 +541,119 @@ Status Rebalance(DirectoryClient* directory, bool dry_run) {
   KIWI_RETURN_IF_ERROR(WithAdvice(EvenOut(directory), kRunAgain));
   PrintLine("The plan is complete.");
   return {};
+}
+
+// --- the command line ---
+
+namespace {
+
+// Returns a subcommand that moves slots, and that has the flag --dry-run.
+Subcommand Resharding(const char* name, const char* description,
+                      std::function<Status(DirectoryClient*, bool dry_run, bool yes)> reshard) {
+  const auto dry_run = std::make_shared<bool>();
+  return {
+      .name = name,
+      .description = description,
+      .flags = {Switch("--dry-run", dry_run.get(), "Show the plan without changing anything")},
+      .footer = "It is safe to interrupt this command and run it again.",
+      .run =
+          [dry_run, run = std::move(reshard)](const Globals& globals) {
+            DirectoryClient directory(globals.cluster, &SystemClock());
+            return ExitCode(run(&directory, *dry_run, globals.yes));
+          },
+  };
+}
+
+Subcommand ShardAdd() {
+  struct Values {
+    Words nodes;
+    bool no_rebalance = false;
+  };
+  const auto v = std::make_shared<Values>();
+  Subcommand command =
+      Resharding("add", "Create a shard from uninitialized nodes and move slots to it",
+                 [v](DirectoryClient* directory, bool dry_run, bool /*yes*/) {
+                   return AddShard(directory, v->nodes, !v->no_rebalance, dry_run);
+                 });
+  command.Add({
+      Argument("nodes", &v->nodes, "The Raft addresses of all nodes of the new shard").Required(),
+      Switch("--no-rebalance", &v->no_rebalance,
+             "Do not move slots now; leave that to the balancer")
+          .Excludes({"--dry-run"}),
+  });
+  return command;
+}
+
+Subcommand ShardRemove() {
+  struct Values {
+    shards::ShardId id = shards::kNoShard;
+    std::string at;
+  };
+  const auto v = std::make_shared<Values>();
+  Subcommand command =
+      Resharding("remove", "Move all slots off a shard and remove it",
+                 [v](DirectoryClient* directory, bool dry_run, bool yes) -> Status {
+                   if (v->id != shards::kNoShard)
+                     return RemoveShard(directory, v->id, dry_run, yes);
+                   if (v->at.empty())
+                     return {StatusCode::kInvalidArgument, "name a shard, or give --at"};
+                   KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(v->at));
+                   return RemoveShardAt(directory, node, dry_run, yes);
+                 });
+  command.Add({
+      Argument("id", &v->id, "The number of the shard"),
+      Option("--at", &v->at, "RAFT-HOST:PORT", "Remove the shard that contains this node, if any")
+          .Excludes({"id"}),
+  });
+  return command;
+}
+
+Subcommand ShardBalancer() {
+  return {
+      .name = "balancer",
+      .description = "Control the balancer",
+      .subcommands =
+          {
+              Forwarding({"on", "Start the balancer", "SHARD BALANCER ON", Recipient::kAllShards}),
+              Forwarding({"off", "Stop the balancer; a running migration continues",
+                          "SHARD BALANCER OFF", Recipient::kAllShards}),
+              Forwarding({"plan", "Show what the balancer would do next", "SHARD PLAN",
+                          Recipient::kAllShards}),
+          },
+  };
+}
+
+Subcommand ShardSpare() {
+  return {
+      .name = "spare",
+      .description = "Manage the nodes that replace dead members",
+      .subcommands =
+          {
+              Forwarding({"add", "Register a running, uninitialized node as a spare",
+                          "SHARD SPARE ADD", Recipient::kAllShards, "RAFT-HOST:PORT", 1, 1}),
+              Forwarding({"remove", "Unregister a spare", "SHARD SPARE REMOVE",
+                          Recipient::kAllShards, "RAFT-HOST:PORT", 1, 1}),
+              Forwarding({"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards}),
+          },
+  };
+}
+
+}  // namespace
+
+Subcommand ShardSubcommand() {
+  const Subcommand drain =
+      Forwarding({"drain", "Mark a shard to be drained of its slots, or cancel that", "SHARD DRAIN",
+                  Recipient::kAllShards, "ID [cancel]", 1, 2});
+  return {.name = "shard",
+          .description = "Add, remove and balance shards",
+          .subcommands = {ShardAdd(), ShardRemove(), drain, ShardBalancer(), ShardSpare()}};
+}
+
+Subcommand RebalanceSubcommand() {
+  return Resharding("rebalance", "Move slots until the shards hold equal amounts of data",
+                    [](DirectoryClient* directory, bool dry_run, bool /*yes*/) {
+                      return Rebalance(directory, dry_run);
+                    });
 }
 
 }  // namespace kiwi::ctl

@@ -18,6 +18,7 @@
 #include "cluster/shards/core/slots.h"
 #include "ctl/cluster_client.h"
 #include "ctl/shards/topology.h"
+#include "ctl/subcommand.h"
 
 namespace kiwi::ctl {
 
@@ -97,5 +98,8 @@ Status RemoveShardAt(DirectoryClient* directory, const Address& raft_address, bo
 
 // Moves slots until the shards hold about the same amount of data.
 Status Rebalance(DirectoryClient* directory, bool dry_run);
+
+Subcommand ShardSubcommand();
+Subcommand RebalanceSubcommand();
 
 }  // namespace kiwi::ctl

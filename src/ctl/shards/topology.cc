@@ -1,8 +1,11 @@
 #include "ctl/shards/topology.h"
 
 #include <algorithm>
+#include <set>
 #include <sstream>
 #include <utility>
+
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -106,6 +109,20 @@ ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options
     options.nodes.insert(place, node.address);
   }
   return options;
+}
+
+Status AnnounceShard(const ClusterClientOptions& options) {
+  std::set<shards::ShardId> shards;
+  for (const Address& node : options.nodes) {
+    const Result<Topology> topology = PeekTopology(node, options);
+    if (topology.ok() && topology->sharded()) shards.insert(topology->own);
+  }
+  if (shards.size() > 1) {
+    return {StatusCode::kInvalidArgument, "this command acts on one shard: name only its nodes"};
+  }
+  for (const shards::ShardId id : shards)
+    PrintNote("acting only on " + shards::ShardName(id) + ", to which --node belongs");
+  return {};
 }
 
 }  // namespace kiwi::ctl

@@ -71,4 +71,8 @@ Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& o
 // these options acts on that shard.
 ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options);
 
+// Tells the user that the command acts only on the shard of --node. Fails if the given nodes belong
+// to several shards, because node ids are unique only within a shard.
+Status AnnounceShard(const ClusterClientOptions& options);
+
 }  // namespace kiwi::ctl
