@@ -108,6 +108,9 @@ void Connection::OnReadable() {
   if (reported_ || AwaitTurn()) return;
   reported_ = true;
   loop_->readable.push_back(this);
+  // Do not wait for the end of the poll. After 1,024 events, libuv polls again, up to 48 times, and
+  // the kernel would report all unread sockets each time.
+  if (loop_->readable.size() == SocketBatch::kOperationsMax) loop_->ReadReadable();
 }
 
 // PrepareRead then chooses the slab, which has room for all that the batch reads.

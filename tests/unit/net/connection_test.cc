@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "net/socket_batch.h"
 #include "unit/net/net_test_util.h"
 
 namespace kiwi::net {
@@ -160,6 +161,40 @@ TEST_F(ConnectionTest, TakenInputStaysValid) {
   first.Close();
   second.Close();
   ASSERT_TRUE(Eventually([&] { return taker.closed == 2; }));
+}
+
+// A pinned connection is read as soon as it is reported, so it shows the state during the poll.
+TEST_F(ConnectionTest, FullBatchesOfSocketsAreReadDuringThePoll) {
+  struct Observer : LineEcho {
+    explicit Observer(const LineEcho* observed) : others(observed) {}
+    void OnInput(Connection& c) override {
+      others_read = others->inputs.load();
+      LineEcho::OnInput(c);
+    }
+    const LineEcho* others;
+    std::atomic<int> others_read{-1};
+  };
+  constexpr int kBatched = 2 * static_cast<int>(SocketBatch::kOperationsMax);
+  auto& echo = New();
+  auto& observer = New<Observer>(&echo);
+  std::deque<Client> clients;
+  for (int i = 0; i < kBatched + 1; ++i) clients.push_back(Connect(&echo));
+  Connection* last = nullptr;
+  clients.push_back(Connect(&observer, &last));
+  OnLoop(loop_, [&] { last->Pin(); });
+  ASSERT_TRUE(clients.back().Send("polled\n"));
+  ASSERT_EQ(clients.back().Receive(7), "polled\n");
+  // The kernel keeps a reported socket at the head of its list until the next poll.
+  const uint64_t iterations = loop_.stats().iterations;
+  ASSERT_TRUE(Eventually([&] {
+    loop_.Wake();
+    return loop_.stats().iterations > iterations + 1;
+  }));
+  OnLoop(loop_, [&] {
+    for (Client& client : clients) ASSERT_TRUE(client.Send("line\n"));
+  });
+  for (Client& client : clients) ASSERT_EQ(client.Receive(5), "line\n");
+  EXPECT_EQ(observer.others_read, kBatched);
 }
 
 TEST_F(ConnectionTest, ASlicedPriorityIsReadOnlyInItsTurn) {
