@@ -342,7 +342,7 @@ config::Rows AutoscalerRows(AutoscalerOptions& o) {
       Int("runtime.scaling.min-gain-percent", Via<ToGain>(&o.scaler.network.min_gain), "25", 0,
           1000, kMutable | kTestOnly,
           "Revert a growth unless each new thread adds this percentage of an old thread's "
-          "throughput, or the load falls considerably."),
+          "throughput, or requests wait considerably less."),
       Int("runtime.scaling.cooldown-ms", &o.scaler.network.cooldown_ms, kFromField, 0, 3600000,
           kMutable | kTestOnly,
           "Milliseconds that a pool does not grow after a failed growth. Doubles with each further "

@@ -11,9 +11,10 @@ namespace kiwi::scheduler {
 
 namespace {
 
-// Growing a pool also counts as a success if it lowers the load by this fraction, because the same
-// work is then done with less waiting.
-constexpr double kLoadRelief = 0.25;
+// Growing a pool also counts as a success if it shortens the wait by this fraction.
+constexpr double kWaitingRelief = 0.25;
+// A wait below this fraction of its threshold is too short to be worth a thread.
+constexpr double kWaitingMin = 0.5;
 constexpr double kThroughputTolerance = 0.03;  // A smaller loss counts as the same throughput.
 constexpr int kMaxPatience = 16;
 // How long to wait after growing a pool before judging whether that helped. The pool does not grow
@@ -24,8 +25,8 @@ constexpr int64_t kMaxCooldownFactor = 16;  // The longest cooldown, as a multip
 }  // namespace
 
 std::string_view ResizeCauseName(ResizeCause cause) {
-  constexpr std::array<std::string_view, 4> kNames = {"bounds", "high-pressure", "low-pressure",
-                                                      "failed-growth"};
+  constexpr std::array<std::string_view, 5> kNames = {"bounds", "high-pressure", "low-pressure",
+                                                      "failed-growth", "no-gain"};
   return kNames[static_cast<size_t>(cause)];
 }
 
@@ -38,6 +39,9 @@ bool PoolScaler::WantsToGrow(const PoolInput& in) const {
 
 int PoolScaler::Evaluate(const PoolInput& in) {
   Track(in);
+  // Forget the growths that a shrink has undone.
+  while (!evaluating_ && !growths_.empty() && growths_.back().from >= in.threads)
+    growths_.pop_back();
   const int bounded = std::clamp(in.threads, options_.min, options_.max);
   if (bounded != in.threads) {
     evaluating_ = false;
@@ -58,8 +62,10 @@ void PoolScaler::Track(const PoolInput& in) {
   if (!in.may_shrink) low_since_ms_ = -1;
   if (in.pressure == Pressure::kHigh && high_since_ms_ < 0) {
     high_since_ms_ = in.now_ms;
-    if (!evaluating_) baseline_ = {in.now_ms, in.commands_done};
+    if (!evaluating_) baseline_ = Window::From(in);
   }
+  baseline_.Add(in);
+  trial_.Add(in);
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
   // The pool has not had to grow again soon after its last shrink, so reset the wait before the
   // next shrink to its normal length.
@@ -69,10 +75,28 @@ void PoolScaler::Track(const PoolInput& in) {
   }
 }
 
-double PoolScaler::ThroughputSinceBaseline(const PoolInput& in) const {
-  if (baseline_.at_ms < 0 || in.now_ms <= baseline_.at_ms) return 0;
-  return static_cast<double>(in.commands_done - baseline_.commands) * 1000.0 /
-         static_cast<double>(in.now_ms - baseline_.at_ms);
+void PoolScaler::Window::Add(const PoolInput& in) {
+  waiting_sum += in.waiting;
+  ++observations;
+  stalled |= in.stalled;
+}
+
+double PoolScaler::Window::ThroughputUntil(const PoolInput& in) const {
+  if (at_ms < 0 || in.now_ms <= at_ms) return 0;
+  return static_cast<double>(in.commands_done - commands) * 1000.0 /
+         static_cast<double>(in.now_ms - at_ms);
+}
+
+double PoolScaler::Window::MeanWaiting() const { return waiting_sum / std::max(observations, 1); }
+
+bool PoolScaler::Helps(const Growth& growth, const PoolInput& in) const {
+  const double throughput = trial_.ThroughputUntil(in);
+  const double gain = options_.min_gain * (growth.to - growth.from) / growth.from;
+  const bool faster = throughput > 0 && throughput >= growth.throughput * (1 + gain);
+  const bool slower = throughput < growth.throughput * (1 - kThroughputTolerance);
+  const bool waits_less = growth.waiting >= kWaitingMin &&
+                          trial_.MeanWaiting() <= growth.waiting * (1 - kWaitingRelief);
+  return faster || (waits_less && !slower) || trial_.stalled;
 }
 
 int64_t PoolScaler::ReversalWindowMs() const { return 2 * options_.shrink_sustain_ms; }
@@ -83,26 +107,24 @@ int PoolScaler::Grow(const PoolInput& in) {
     last_shrink_ms_ = -1;
   }
   evaluating_ = true;
-  load_before_ = in.load;
-  return Change(in, std::min(options_.max, in.threads + options_.grow_by),
-                ResizeCause::kHighPressure);
+  const int to = std::min(options_.max, in.threads + options_.grow_by);
+  growths_.push_back({.from = in.threads,
+                      .to = to,
+                      .throughput = baseline_.ThroughputUntil(in),
+                      .waiting = baseline_.MeanWaiting()});
+  return Change(in, to, ResizeCause::kHighPressure);
 }
 
 int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   ResizeRecord& growth = history_.back();
   if (in.now_ms - growth.at_ms < kEvaluateAfterMs) return in.threads;
   evaluating_ = false;
-  growth.throughput_after = ThroughputSinceBaseline(in);
-  const double gain = options_.min_gain * (growth.to - growth.from) / growth.from;
-  const bool faster = growth.throughput_after > 0 &&
-                      growth.throughput_after >= growth.throughput_before * (1 + gain);
-  const bool slower =
-      growth.throughput_after < growth.throughput_before * (1 - kThroughputTolerance);
-  // The growth also counts as a success if the load has dropped since, whatever the reason.
-  const bool relieved = in.pressure == Pressure::kLow ||
-                        (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
-  if (faster || relieved || in.stalled) {
-    next_cooldown_ms_ = 0;
+  growth.throughput_after = trial_.ThroughputUntil(in);
+  const bool helps = Helps(growths_.back(), in);
+  // If the load has ended, the growth has not failed. MaybeShrink judges it later.
+  if (helps || in.pressure == Pressure::kLow) {
+    if (helps) next_cooldown_ms_ = 0;
+    trial_ = Window::From(in);
     return in.threads;
   }
   next_cooldown_ms_ = next_cooldown_ms_ == 0 ? options_.cooldown_ms
@@ -114,13 +136,23 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
 }
 
 int PoolScaler::MaybeShrink(const PoolInput& in) {
-  const bool low_long_enough =
-      low_since_ms_ >= 0 &&
-      in.now_ms - low_since_ms_ >= shrink_patience_ * options_.shrink_sustain_ms;
-  if (!low_long_enough || in.threads <= options_.min) return in.threads;
+  if (in.threads <= options_.min) return in.threads;
+  const int64_t period_ms = shrink_patience_ * options_.shrink_sustain_ms;
+  const bool low = low_since_ms_ >= 0 && in.now_ms - low_since_ms_ >= period_ms;
+  if (!low) {
+    // A pool whose load is low is about to shrink for that reason.
+    if (growths_.empty() || in.may_shrink || in.pressure == Pressure::kLow ||
+        in.now_ms - trial_.at_ms < std::max(period_ms, kEvaluateAfterMs))
+      return in.threads;
+    if (Helps(growths_.back(), in)) {
+      trial_ = Window::From(in);
+      return in.threads;
+    }
+  }
   last_shrink_ms_ = in.now_ms;
+  high_since_ms_ = -1;  // The next growth needs a baseline of the smaller pool.
   return Change(in, std::max(options_.min, in.threads - options_.shrink_by),
-                ResizeCause::kLowPressure);
+                low ? ResizeCause::kLowPressure : ResizeCause::kNoGain);
 }
 
 int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
@@ -133,10 +165,10 @@ int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
                       .from = in.threads,
                       .to = to,
                       .cause = cause,
-                      .throughput_before = ThroughputSinceBaseline(in),
+                      .throughput_before = baseline_.ThroughputUntil(in),
                       .reaction_ms = growth ? in.now_ms - calm_at_ms_ : 0});
   if (history_.size() > kHistory) history_.pop_front();
-  baseline_ = {in.now_ms, in.commands_done};
+  baseline_ = trial_ = Window::From(in);
   return to;
 }
 
@@ -202,7 +234,7 @@ PoolInput Scaler::NetworkInput(const Observation& o) const {
   in.now_ms = o.now_ms;
   in.threads = o.network_threads;
   in.commands_done = o.commands_done;
-  in.load = std::max(queue_load, busy_load * o.network_threads);
+  in.waiting = queue_load;
   in.pressure = PressureOf(
       queue_load >= 1 || busy_load >= 1,
       short_queue && o.network_busy_percent * o.network_threads <= options_.busy_low_percent);
@@ -221,18 +253,18 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
   in.now_ms = o.now_ms;
   in.threads = o.storage_threads;
   in.commands_done = o.commands_done;
-  in.load = std::max(Ratio(queued, options_.storage_queue_high),
-                     Ratio(response, static_cast<double>(options_.response_high_us)));
+  // A slow sync raises the response time too, but then no task waits for a worker.
+  if (o.storage_queued > 0) {
+    in.waiting = std::max(Ratio(queued, options_.storage_queue_high),
+                          Ratio(response, static_cast<double>(options_.response_high_us)));
+  }
   // Unlike syncs of the log, reads run in parallel, and a reading worker leaves its core idle. The
   // other signals miss that: a few dozen clients make a short queue of short tasks, and hot keys
   // dominate the throughput.
   const bool reading = o.storage_queued > 0 && 2 * o.storage_reads > o.storage_threads;
-  if (reading) in.load = std::max(in.load, 1.0);
+  if (reading) in.waiting = std::max(in.waiting, 1.0);
   const bool short_queue = queued <= options_.storage_queue_low;
-  // A slow sync raises the response time too, but then no task waits for a worker.
-  const bool lacks_workers =
-      o.storage_queued > 0 && o.storage_busy_percent >= options_.busy_high_percent;
-  in.pressure = PressureOf(lacks_workers && in.load >= 1,
+  in.pressure = PressureOf(in.waiting >= 1 && o.storage_busy_percent >= options_.busy_high_percent,
                            short_queue && o.storage_busy_percent <= options_.busy_low_percent);
   in.may_shrink =
       short_queue && std::round(average_storage_busy_percent_) <= options_.busy_low_percent;

@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <deque>
 #include <string_view>
+#include <vector>
 
 namespace kiwi::scheduler {
 
@@ -14,10 +15,14 @@ namespace kiwi::scheduler {
 // PoolScaler sizes one pool. The pool grows while its load is high, and shrinks after its load has
 // been low for a while. The scaler also learns from the results:
 //
-// - A growth has failed if it neither raised the throughput nor lowered the load at the same
-//   throughput. More threads do not make a disk faster, for example. A failed growth is reverted,
-//   and the pool may not grow again during a cooldown that doubles with each failure. The baseline
-//   throughput is measured only under high load, so that rising demand does not count as a gain.
+// - A growth has failed if it neither raised the throughput nor shortened the wait for a thread at
+//   the same throughput. More threads do not make a disk faster, for example, and threads that are
+//   less busy are no gain. A failed growth is reverted, and the pool may not grow again during a
+//   cooldown that doubles with each failure. The baseline is measured only under high load, so that
+//   rising demand does not count as a gain.
+// - The latest growth is judged again after each period of shrink_sustain_ms, and is undone once it
+//   shows no gain. If the work has changed and needs the thread, the pool grows with a new
+//   baseline.
 // - If the pool has to grow again soon after it shrank, the next shrink waits twice as long.
 
 struct PoolScalerOptions {
@@ -43,7 +48,7 @@ struct PoolInput {
   int64_t now_ms = 0;
   int threads = 0;  // The pool's current size.
   Pressure pressure = Pressure::kBetween;
-  double load = 0;             // Relative load; 1 is the threshold for growing.
+  double waiting = 0;          // The wait for a thread; 1 is the threshold for growing.
   uint64_t commands_done = 0;  // Total since startup.
   // Tasks wait for threads that are blocked. The pool then grows whatever its throughput does.
   bool stalled = false;
@@ -51,7 +56,7 @@ struct PoolInput {
   bool may_shrink = false;  // the load is low enough for fewer threads
 };
 
-enum class ResizeCause : uint8_t { kBounds, kHighPressure, kLowPressure, kFailedGrowth };
+enum class ResizeCause : uint8_t { kBounds, kHighPressure, kLowPressure, kFailedGrowth, kNoGain };
 std::string_view ResizeCauseName(ResizeCause cause);
 
 // One change of a pool's size, and its result.
@@ -94,17 +99,35 @@ class PoolScaler {
   static constexpr size_t kHistory = 64;
 
  private:
-  // Start of a throughput measurement.
-  struct Baseline {
+  // A measurement that is under way.
+  struct Window {
+    static Window From(const PoolInput& in) {
+      return {.at_ms = in.now_ms, .commands = in.commands_done};
+    }
+    void Add(const PoolInput& in);
+    double ThroughputUntil(const PoolInput& in) const;
+    double MeanWaiting() const;
+
     int64_t at_ms = -1;
-    uint64_t commands = 0;
+    uint64_t commands = 0;  // PoolInput::commands_done at its start.
+    double waiting_sum = 0;
+    int observations = 0;
+    bool stalled = false;
+  };
+  // A growth that is in force, with the means of the window before it.
+  struct Growth {
+    int from = 0;
+    int to = 0;
+    double throughput = 0;
+    double waiting = 0;
   };
   int Change(const PoolInput& in, int to, ResizeCause cause);
   int Grow(const PoolInput& in);
   int EvaluateGrowth(const PoolInput& in);
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
-  double ThroughputSinceBaseline(const PoolInput& in) const;
+  // Returns true if `trial_` is better than the baseline of the growth.
+  bool Helps(const Growth& growth, const PoolInput& in) const;
   // If the pool grows within this time after shrinking, the shrink counts as premature.
   int64_t ReversalWindowMs() const;
 
@@ -112,9 +135,10 @@ class PoolScaler {
   int64_t high_since_ms_ = -1;  // -1 while the load is not high.
   int64_t calm_at_ms_ = -1;     // When growing was last unnecessary or not allowed.
   int64_t low_since_ms_ = -1;
-  Baseline baseline_;  // Set at each resize, and when a period of high load begins.
+  Window baseline_;              // Begins at each resize, and with each period of high load.
+  Window trial_;                 // Begins at each resize, and after each verdict.
+  std::vector<Growth> growths_;  // Oldest first.
   bool evaluating_ = false;
-  double load_before_ = 0;
   int64_t last_shrink_ms_ = -1;
   // Multiplier for shrink_sustain_ms. Doubles whenever a shrink turns out to be premature.
   int shrink_patience_ = 1;
@@ -142,8 +166,7 @@ struct ScalerOptions {
   double busy_low_percent = 30;
 
   // The network pool grows if too many sessions wait for their turn, or if the loops are busy while
-  // a core is idle. When judging whether a new loop has helped, the scaler sums the signals over
-  // all loops, because adding a loop always lowers the per-loop values.
+  // a core is idle. The queue is the sum over all loops.
   double network_queue_high = 256;
   double network_queue_low = 16;
 

@@ -364,6 +364,88 @@ TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   EXPECT_EQ(scaler.network().history()[1].cause, ResizeCause::kFailedGrowth);
 }
 
+// Drives a network pool of one or two loops, beside an idle storage pool.
+class Loops {
+ public:
+  struct Load {
+    uint64_t commands = 0;  // In each interval.
+    double busy_percent = 100;
+    size_t queued = 0;
+  };
+
+  Loops() {
+    options_.network.max = 2;
+    scaler_.SetOptions(options_);
+    o_.network_threads = o_.storage_threads = 1;
+    o_.idle_cores = 1;
+  }
+
+  // Returns the final number of loops.
+  int Run(int64_t ms, const Load& on_one, const Load& on_two) {
+    for (const int64_t end_ms = o_.now_ms + ms; o_.now_ms < end_ms;) {
+      const Load& load = o_.network_threads == 1 ? on_one : on_two;
+      o_.now_ms += options_.interval_ms;
+      o_.commands_done += load.commands;
+      o_.network_busy_percent = load.busy_percent;
+      o_.network_queued = load.queued;
+      o_.network_threads = scaler_.Evaluate(o_).network_threads;
+    }
+    return o_.network_threads;
+  }
+  const PoolScaler& pool() const { return scaler_.network(); }
+
+ private:
+  ScalerOptions options_ = TestScalerOptions();
+  Scaler scaler_{options_};
+  Observation o_;
+};
+
+TEST(ScalerTrace, LessBusyLoopsAreNoGain) {
+  Loops loops;
+  EXPECT_EQ(loops.Run(500, {.commands = 1000}, {.commands = 1000, .busy_percent = 35}), 1);
+  EXPECT_EQ(loops.pool().totals().failed_growths, 1u);
+}
+
+TEST(ScalerTrace, KeepsLoopThatRaisesThroughputOrShortensQueue) {
+  for (const Loops::Load& on_two : {Loops::Load{.commands = 1300, .queued = 400},
+                                    Loops::Load{.commands = 1000, .queued = 100}}) {
+    Loops loops;
+    EXPECT_EQ(loops.Run(60'000, {.commands = 1000, .queued = 400}, on_two), 2);
+    EXPECT_EQ(loops.pool().history().size(), 1u);
+  }
+}
+
+TEST(ScalerTrace, OneShortQueueAtTheVerdictIsNoGain) {
+  Loops loops;
+  const Loops::Load queued = {.commands = 1000, .queued = 400};
+  ASSERT_EQ(loops.Run(350, queued, queued), 2);
+  EXPECT_EQ(loops.Run(25, queued, {.commands = 1000, .busy_percent = 35}), 1);
+}
+
+TEST(ScalerTrace, RemovesLoopThatHasStoppedHelping) {
+  Loops loops;
+  ASSERT_EQ(loops.Run(5000, {.commands = 4000}, {.commands = 7000}), 2);
+  EXPECT_EQ(loops.Run(3000, {.commands = 1000}, {.commands = 900, .busy_percent = 70}), 1);
+  EXPECT_EQ(loops.pool().history()[1].cause, ResizeCause::kNoGain);
+}
+
+TEST(ScalerTrace, RegainsLoopThatHelpsWithCostlierCommands) {
+  Loops loops;
+  ASSERT_EQ(loops.Run(5000, {.commands = 4000}, {.commands = 7000}), 2);
+  EXPECT_EQ(loops.Run(60'000, {.commands = 100}, {.commands = 180}), 2);
+  const auto& history = loops.pool().history();
+  ASSERT_EQ(history.size(), 3u);
+  EXPECT_LE(history[2].at_ms - history[1].at_ms, 100);
+}
+
+TEST(ScalerTrace, PauseAtTheVerdictDoesNotKeepLoopForGood) {
+  Loops loops;
+  const Loops::Load shared = {.commands = 1000, .busy_percent = 60};
+  ASSERT_EQ(loops.Run(200, {.commands = 1000}, shared), 2);
+  ASSERT_EQ(loops.Run(300, {}, {.busy_percent = 0}), 2);
+  EXPECT_EQ(loops.Run(3000, {.commands = 1000}, shared), 1);
+}
+
 // Runs two loops that are this busy. Every tenth observation sees an interrupted iteration.
 int LoopsAfterFiveSeconds(double busy_percent) {
   const ScalerOptions options = TestScalerOptions();
