@@ -15,6 +15,7 @@ import json
 import os
 import pathlib
 import re
+import resource
 import shutil
 import signal
 import statistics
@@ -487,6 +488,8 @@ def main():
         return 0
     for number in STOP_SIGNALS:
         signal.signal(number, exit_cleanly)
+    _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))  # For thousands of connections.
     workloads = [workload for workload in WORKLOADS if workload.name.startswith(args.prefixes)]
     with tempfile.TemporaryDirectory(prefix="kiwi-bench-", dir=args.dir) as folder:
         compare = compare_builds if args.against else compare_peers

@@ -133,6 +133,13 @@ def full_cache(size, megabytes, seconds):
             Workload(f"cache-join-{name}", 1, (fill("", keys), joining), nodes=3, **lru(megabytes)))
 
 
+def evicting(name, title, filled_bytes, value_bytes, pipeline=1, **rest):
+    """Returns a cache of 128 MB that is full of values of `filled_bytes`, and then gets SETs that nearly all evict."""
+    keys = 256 * KB * KB // (filled_bytes + 64)
+    phase = in_cache(f"SET {title} into a full 128 MB", SET, 8_000_000, value_bytes, pipeline, seconds=5, **rest)
+    return Workload(f"cache-evict-{name}", 3, (fill("", keys, filled_bytes), phase), **lru(128))
+
+
 def replicated(suffix, pipeline, **target):
     return Phase(f"Cache: SET 64 B, three nodes, {suffix}", SET, 1_000_000, pipeline=pipeline, seconds=8, **target)
 
@@ -248,6 +255,10 @@ WORKLOADS = (
         in_cache("Zipf, 1 KB", CACHE, 500_000, KB, **ZIPF),
         in_cache("Zipf, 1 KB", CACHE, 500_000, KB, 16, ratio=1.1, **ZIPF)), **lru(128)),
     *full_cache("128 MB", 128, 10),
+    evicting("64b", "64 B", 64, 64),
+    evicting("4kb", "4 KB", 4 * KB, 4 * KB),
+    evicting("growing", "1 KB after 64 B", 64, KB, 16),
+    evicting("connections", "64 B over 2,000 connections", 64, 64, connections=2000),
     *full_cache("1 GB", 1024, 30),
     Workload("cache-three", 2, (
         replicated("against WAIT 1", 1, ratio=2.0),
