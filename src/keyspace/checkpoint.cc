@@ -72,7 +72,7 @@ class CheckpointWriter final : public ObjectSaver {
     return waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max / 4;
   }
   const StarvationGuard& starvation() const { return starvation_; }
-  bool running() const { return active_.load(std::memory_order_acquire); }
+  bool running() const override { return active_.load(std::memory_order_acquire); }
   uint64_t pages_written() const { return pages_written_.load(std::memory_order_relaxed); }
   uint64_t bytes_written() const { return bytes_written_.load(std::memory_order_relaxed); }
 

@@ -100,6 +100,13 @@ Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   return object;
 }
 
+void DbStripe::Shrink(uint16_t slot, uint64_t hash) {
+  // A running checkpoint may have saved one half as a page, and pages must not overlap.
+  const CheckpointHook& checkpoint = *shared_.checkpoint;
+  if (checkpoint.saver != nullptr && checkpoint.saver->running()) return;
+  if (const int64_t freed = table(slot).Shrink(hash); freed != 0) AddBytes(slot, -freed);
+}
+
 void DbStripe::ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh) {
   const Object* old = leaf.at(i);
   if (old->may_expire() || fresh->may_expire()) {
@@ -267,7 +274,7 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
 
   // A small database has only a few keys per slot, so prefetch the leaves of several slots
   // together.
-  std::array<const Leaf*, 8> leaves{};
+  std::array<const Leaf*, 32> leaves{};
   for (size_t slot = begin, found = 0, ahead = 0;
        slot < kSlotsPerStripe && ahead < count && found < leaves.size(); ++slot) {
     if (keys(slot) == 0) continue;

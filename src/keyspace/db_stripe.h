@@ -27,6 +27,8 @@ class ObjectSaver {
   // Called when the applier is about to change the object, with the stripe lock held exclusively.
   // May wait for the disk.
   virtual void SaveObject(uint32_t database_id, const Object& object) = 0;
+  // Returns false once the checkpoint has ended. Thread-safe.
+  virtual bool running() const = 0;
 };
 
 // Connects all DbStripes to the running checkpoint. Changed only with all stripes held exclusively.
@@ -62,6 +64,9 @@ class DbStripe {
   void Insert(uint16_t slot, uint64_t hash, Object* object);
   // Removes the i-th object from the leaf that covers `hash`. The caller owns the result.
   Object* RemoveAt(uint16_t slot, uint64_t hash, size_t i);
+  // Lets the table shrink after RemoveAt. No KeyCursor may be open, because it resumes at the start
+  // of a leaf.
+  void Shrink(uint16_t slot, uint64_t hash);
   // Replaces the i-th object with `fresh`, which has the same key. The caller owns the old object.
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
   // Call after an object's expiry changed in place. Either time may be kNoExpiry.

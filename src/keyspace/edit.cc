@@ -234,6 +234,7 @@ Object* Edit::TakeOut() {
   for (KeyCursor* cursor : database_.key_cursors) cursor->KeyRemoved(slot_, hash_, *object_);
   Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
   Object* taken = stripe_->RemoveAt(slot_, hash_, leaf.Find(hash_, key_));
+  if (database_.key_cursors.empty()) stripe_->Shrink(slot_, hash_);
   object_ = nullptr;
   return taken;
 }

@@ -23,6 +23,8 @@ namespace kiwi::keyspace {
 namespace {
 
 constexpr unsigned kStepMax = 24;
+// Two halves merge if they hold no more objects than this, so the result is far from a split.
+constexpr size_t kMergeCount = Leaf::kSplitCount / 2;
 
 constexpr int64_t kDueEpochMs = 1577836800000;  // 2020-01-01T00:00:00Z
 constexpr int kDueShift = 8;
@@ -83,6 +85,16 @@ Leaf* Leaf::Resize(Leaf* leaf, size_t capacity) {
   std::memcpy(resized->pointers(), leaf->pointers(), leaf->count_ * sizeof(Object*));
   Free(leaf);
   return resized;
+}
+
+Leaf* Leaf::Merge(Leaf* a, Leaf* b) {
+  Leaf* const merged = New(a->depth() - 1, a->count() + b->count());
+  for (Leaf* const half : {a, b}) {
+    for (size_t i = 0; i < half->count(); ++i) merged->Add(half->fingerprints()[i], half->at(i));
+    merged->LowerMinDue(half->min_due());
+    Free(half);
+  }
+  return merged;
 }
 
 Object* const* Leaf::PlaceOf(uint64_t hash) const {
@@ -202,6 +214,26 @@ void SlotTable::Deepen() {
   ++depth_;
 }
 
+void SlotTable::Flatten(uint64_t hash) {
+  while (depth_ > 0) {
+    const size_t pairs = DirectorySize() / 2;
+    // The search begins with the nearest pairs. From a fixed start, deleting all keys in hash order
+    // would take quadratic time.
+    const size_t near = LeafStart(hash, depth_, depth_) / 2;
+    for (size_t i = 0; i < pairs; ++i) {
+      if (directory_[2 * (near ^ i)] != directory_[2 * (near ^ i) + 1]) return;
+    }
+    Leaf** const deeper = directory_;
+    if (--depth_ == 0) {
+      leaf_ = deeper[0];
+    } else {
+      directory_ = static_cast<Leaf**>(Allocate(pairs * sizeof(Leaf*)));
+      for (size_t i = 0; i < pairs; ++i) directory_[i] = deeper[2 * i];
+    }
+    std::free(deeper);
+  }
+}
+
 Leaf* SlotTable::AddLeaf(uint64_t hash) {
   Leaf* leaf = Leaf::New(depth_, 1);
   Point(hash, depth_, leaf);
@@ -270,6 +302,28 @@ Leaf* SlotTable::RemoveAt(uint64_t hash, size_t i) {
     leaf = Resized(hash, leaf, wanted);
   }
   return leaf;
+}
+
+int64_t SlotTable::Shrink(uint64_t hash) {
+  Leaf* leaf = LeafFor(hash);
+  // Only the smaller half looks at the other, which spares most removals a cache miss.
+  if (leaf->count() > kMergeCount / 2) return 0;
+  const int depth = leaf->depth();
+  int64_t freed = 0;
+  while (leaf->depth() > 0) {
+    Leaf* const other = LeafFor(hash ^ (uint64_t{1} << (64 - leaf->depth())));
+    if (other == nullptr || other->depth() != leaf->depth() ||
+        leaf->count() + other->count() > kMergeCount)
+      break;
+    freed += static_cast<int64_t>(leaf->memory_bytes() + other->memory_bytes());
+    leaf = Leaf::Merge(leaf, other);
+    freed -= static_cast<int64_t>(leaf->memory_bytes());
+    Point(hash, leaf->depth(), leaf);
+  }
+  if (leaf->depth() == depth) return 0;
+  const size_t directory_before = directory_bytes();
+  Flatten(hash);
+  return freed + static_cast<int64_t>(directory_before - directory_bytes());
 }
 
 void SlotTable::ForEachLeaf(uint64_t from,

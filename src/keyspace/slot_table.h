@@ -3,6 +3,7 @@
 // The top bits of a key's seeded hash select an entry in a directory, which points to a small leaf.
 // A full leaf splits in two by the next hash bit, and the directory doubles when a leaf needs more
 // bits than the directory uses. So growth rehashes only one leaf at a time, never the whole table.
+// Two sparse halves merge again, and the directory halves once no leaf needs its last bit.
 // Because the leaves are ordered by hash, a hash value identifies a position in the table
 // regardless of insertions and removals. SCAN, cursors and checkpoints rely on that to resume after
 // they have released the lock.
@@ -93,6 +94,8 @@ class alignas(8) Leaf {
     if (due < min_due()) min_due_.store(due, std::memory_order_relaxed);
   }
   uint32_t RecomputeMinDue() const;
+  // Returns a leaf with the objects of two halves, and frees these. Its marks are stale.
+  static Leaf* Merge(Leaf* a, Leaf* b);
 
  private:
   // Leaf capacities that fill jemalloc's size classes (48, 64, 96 bytes and so on). Beyond the last
@@ -159,6 +162,9 @@ class SlotTable {
   // Removes the i-th object from the leaf that covers `hash`, and passes its ownership to the
   // caller. Returns the leaf, which may have been reallocated.
   Leaf* RemoveAt(uint64_t hash, size_t i);
+  // Merges the leaf that covers `hash` with its neighbours as long as they are sparse, and returns
+  // the bytes that this has freed. It drops their "unsaved" marks, so no checkpoint may be running.
+  int64_t Shrink(uint64_t hash);
 
   // Visits the leaves in hash order, starting with the one that covers `from`, until `visit`
   // returns false.
@@ -177,6 +183,8 @@ class SlotTable {
   size_t DirectorySize() const { return size_t{1} << depth_; }
   bool MaySplit(const Leaf& leaf) const;
   void Deepen();
+  // Halves the directory while it is deeper than all leaves. `hash` is that of the latest merge.
+  void Flatten(uint64_t hash);
   void Point(uint64_t hash, int depth, Leaf* leaf);
   Leaf* Resized(uint64_t hash, Leaf* leaf, size_t capacity);
 

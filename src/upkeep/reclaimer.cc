@@ -60,8 +60,11 @@ struct Reclaimer::Round {
   ~Round() {
     // Continue only if this round removed something. Otherwise another round would only fill the
     // log.
-    if (!more || !progress || owner.paused_() || !owner.worker_task_.Schedule())
-      owner.busy_ = false;
+    if (more && progress && !owner.paused_() && owner.worker_task_.Schedule()) return;
+    const bool loop_evicts = progress && owner.evicts_ && engine::CurrentLoop() != nullptr;
+    owner.busy_ = false;
+    // Wake has ignored the writes that were admitted during this round.
+    if (loop_evicts && owner.evictor_.NearLimit()) owner.Wake();
   }
 
   void Note(const engine::WriteResult& reply) {
@@ -102,7 +105,11 @@ void Reclaimer::Wake() {
   if (busy_.load(std::memory_order_relaxed)) return;
   net::Loop* const loop = engine::CurrentLoop();
   if (loop == nullptr) return EvictOnWorker();
-  if (BeginEviction()) loop->PostFunction([this] { Run(); });
+  if (!BeginEviction()) return;
+  loop->AfterOutput([this, loop] {
+    Run();
+    loop->Wake();  // The next iteration kicks the node.
+  });
 }
 
 void Reclaimer::EvictOnWorker() {
@@ -125,9 +132,11 @@ void Reclaimer::Run() {
     if (!round->more) none_expired_ticks_ = now;
   }
   // Evict live keys only when no expired ones are left.
-  if (evicts_ && !round->more)
-    round->more = evictor_.EvictAhead(
+  if (evicts_ && !round->more) {
+    const bool more = evictor_.EvictAhead(
         round->expired_bytes, [round](const engine::WriteResult& reply) { round->Note(reply); });
+    round->more = more && evictor_.OverLimit();  // Only an excess needs a worker.
+  }
   // One kick, so that all proposals share one log sync. A net loop kicks when its iteration ends.
   if (engine::CurrentLoop() == nullptr) node_.Kick(MayBlock::kYes);
 }

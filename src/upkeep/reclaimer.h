@@ -34,8 +34,8 @@ class Reclaimer {
   // Begins a round on the leader, unless one is under way. Call it ten times a second.
   void Tick();
   // Starts an eviction round. Call it when an admitted write brings the memory near maxmemory. A
-  // net loop runs the round itself, after the requests that it has already read. Their writes and
-  // the evictions then share an entry, and no second thread contends for the stripes.
+  // net loop runs the round itself, after it has sent its replies. The evictions then share an
+  // entry with the next writes, and no second thread contends for the stripes.
   void Wake();
   void SetActiveExpire(bool on) { expires_ = on; }
   void AddStats(metrics::Report& out) const;

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <chrono>
 #include <limits>
-#include <map>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -78,26 +77,29 @@ namespace {
 
 // A sample of eviction candidates consists of many draws. Each draw takes about one leaf of keys
 // from the table of one stripe. The sample must span many stripes, because a hash tag may put all
-// cold keys into one.
+// cold keys into one. Its stripes stay locked until the victims are chosen, so a candidate is only
+// a pointer, and nothing outside its object is read unless it wins.
 constexpr uint64_t kVictimsPerSampleMin = 16;
 constexpr uint64_t kVictimsPerSampleMax = 64;
 // A sample is sized as if each victim freed this many bytes. Larger values pay for a better choice.
 constexpr uint64_t kBytesPerVictim = 256;
 constexpr size_t kKeysPerDraw = 32;
-constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
-constexpr size_t kSampleBytesMax = 256 << 10;
+constexpr size_t kDrawsPerSampleMax = keyspace::kStripeCount;
+constexpr size_t kNameBytesMax = 256 << 10;
 constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 2'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
 // EvictAhead frees at least this much at a time, because a round has a fixed cost.
 constexpr uint64_t kRoundBytesMin = 64 << 10;
+constexpr uint64_t kHeadroomMax = 4 << 20;
+constexpr uint64_t kFastRemovalBytesMax = 256 << 10;  // See InternalWrite::ProposeRemoval.
 
 // Returns the memory that EvictAhead keeps free, so that a burst of writes need not wait for it.
 // Returns 0 for a limit below 1 MB, because write reservations would use up most of such a small
 // headroom.
 uint64_t Headroom(uint64_t limit) {
-  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 64, 4 << 20);
+  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 64, kHeadroomMax);
 }
 
 uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options, uint32_t now_s) {
@@ -125,9 +127,15 @@ EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace) {
   return static_cast<EvictionPolicy>(keyspace.Get(&KeyspaceOptions::maxmemory_policy));
 }
 
-keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
-  return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly,
-          engine::ThreadMayBlock()};
+// Returns how many keys are sampled for each victim.
+size_t SamplesPerVictim(const keyspace::Keyspace& keyspace, EvictionPolicy policy) {
+  const bool ranks =
+      policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
+  return static_cast<size_t>(ranks ? keyspace.Get(&KeyspaceOptions::maxmemory_samples) : 1);
+}
+
+keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, keyspace::StripeSet stripes) {
+  return {keyspace, stripes, keyspace::LockMode::kSharedBriefly, engine::ThreadMayBlock()};
 }
 
 }  // namespace
@@ -180,17 +188,28 @@ Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
   return {.bytes = outcome.bytes, .exhausted = outcome.exhausted && outcome.bytes < missing};
 }
 
+bool Evictor::EvictInline(uint64_t bytes) {
+  if (engine::CurrentLoop() == nullptr || !enabled()) return false;
+  const uint64_t limit_bytes = limit();
+  const uint64_t round = std::min(Headroom(limit_bytes), kRoundBytesMin);
+  const uint64_t missing = budget_->Missing(limit_bytes, bytes);
+  if (round == 0 || missing > round || !mu_.TryLock()) return false;
+  const Outcome outcome = Evict(0, missing + round, nullptr);
+  mu_.Unlock();
+  return outcome.bytes != 0;
+}
+
 bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
   const uint64_t limit_bytes = limit();
   if (limit_bytes == 0 || !mu_.TryLock()) return false;
   const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
   const uint64_t owed = missing - std::min(missing, expired_bytes);
   const uint64_t changes = keyspace_->changes();
-  const Outcome outcome = Evict(0, owed, on_reply);
+  const bool may_block = engine::ThreadMayBlock() == MayBlock::kYes;
+  const Outcome outcome = Evict(0, may_block ? owed : std::min(owed, kHeadroomMax), on_reply);
   mu_.Unlock();
   // A net loop skips busy stripes, so it may have missed evictable keys.
-  if (engine::ThreadMayBlock() == MayBlock::kYes && IsHopeless(outcome, 0, changes))
-    node_->proposer().RefuseHeld();
+  if (may_block && IsHopeless(outcome, 0, changes)) node_->proposer().RefuseHeld();
   return outcome.bytes < owed;
 }
 
@@ -209,7 +228,13 @@ Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const On
   Outcome outcome = {.exhausted = totals.back() == 0};
   const uint64_t begin = Ticks::Now();
   for (int fruitless = 0; !outcome.exhausted && outcome.bytes < bytes_max;) {
-    const uint64_t bytes = EvictWorst(policy, totals, bytes_max - outcome.bytes, on_reply);
+    const uint64_t wanted = bytes_max - outcome.bytes;
+    const uint64_t victims =
+        std::clamp(wanted / kBytesPerVictim, kVictimsPerSampleMin, kVictimsPerSampleMax);
+    // The sample doubles while it finds no victim, because most keys may be exempt.
+    const size_t count = (victims * SamplesPerVictim(*keyspace_, policy)) << fruitless;
+    const uint64_t chosen_at = node_->applied_index();
+    const uint64_t bytes = Propose(Choose(policy, totals, count, wanted), chosen_at, on_reply);
     outcome.bytes += bytes;
     fruitless = bytes == 0 ? fruitless + 1 : 0;
     outcome.exhausted = fruitless == kFruitlessSamplesMax;
@@ -222,7 +247,7 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   KeyTotals totals{};
   uint64_t total = 0;
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
-    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    const keyspace::StripeLock lock = LockForSampling(*keyspace_, keyspace::StripeSet::Of(stripe));
     if (lock.held()) {
       total += keyspace_->CountKeys(stripe, IsVolatile(policy),
                                     keyspace_->options().evictable_databases());
@@ -232,102 +257,131 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   return totals;
 }
 
-// Samples eviction candidates. Each stripe is picked with a probability proportional to its number
-// of evictable keys, so all keys have about the same chance.
-std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const KeyTotals& totals,
-                                                size_t count) {
-  const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
-  std::vector<Candidate> sample;
-  sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
-  std::string names = std::move(names_);  // The analysis of locks cannot see into the lambda.
-  for (int draw = 0;
-       draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
-       ++draw) {
-    const auto stripe = static_cast<int>(
+// Each stripe is picked with a probability proportional to its number of evictable keys, so all
+// keys have about the same chance.
+std::vector<int> Evictor::PlanDraws(const KeyTotals& totals, size_t count) {
+  std::vector<int> draws;
+  draws.reserve(kDrawsPerSampleMax);
+  for (uint64_t keys = 0; keys < count && draws.size() < kDrawsPerSampleMax;) {
+    const auto stripe = static_cast<size_t>(
         std::ranges::upper_bound(totals, random_.Below(totals.back())) - totals.begin());
-    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
-    if (!lock.held()) continue;
-    const KeyspaceOptions& options = keyspace_->options();
+    keys +=
+        std::min<uint64_t>(kKeysPerDraw, totals[stripe] - (stripe == 0 ? 0 : totals[stripe - 1]));
+    draws.push_back(static_cast<int>(stripe));
+  }
+  return draws;
+}
+
+std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy,
+                                                const std::vector<int>& draws) {
+  const KeyspaceOptions& options = keyspace_->options();
+  std::vector<Candidate> sample;
+  sample.reserve(draws.size() * kKeysPerDraw);
+  // The objects are read only after the last draw, so that their cache misses overlap.
+  for (const int stripe : draws) {
     keyspace_->SampleKeys(
         stripe, kKeysPerDraw, IsVolatile(policy), random_,
         [&](int db, const keyspace::Object& object) {
-          if (commands::IsReceipt(object) || keyspace_->event_rules().IsStream(db, object.key()) ||
-              names.size() >= kSampleBytesMax)
-            return;
-          sample.push_back({ScoreOf(object, options, now_s), object.memory_bytes(), db,
-                            names.size(), object.key().size()});
-          names.append(object.key());
+          sample.push_back({.object = &object, .db = db});
         },
         options.evictable_databases());
   }
-  names_ = std::move(names);
+  // Many receipts would dilute the sample. The usual ones show in the first bytes of their object.
+  std::erase_if(sample, [](const Candidate& candidate) {
+    const keyspace::Object& object = *candidate.object;
+    return object.has_expiry() && !object.has_body() && commands::IsReceipt(object);
+  });
+  const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
+  for (Candidate& candidate : sample) candidate.score = ScoreOf(*candidate.object, options, now_s);
   return sample;
 }
 
-uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
-                             const OnReply& on_reply) {
-  struct EvictionRecord {
-    std::vector<std::string> args;
-    std::vector<uint64_t> hashes;
-    uint64_t bytes = 0;
-  };
-  const bool ranks =
-      policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
-  const auto one_in =
-      static_cast<size_t>(ranks ? keyspace_->Get(&KeyspaceOptions::maxmemory_samples) : 1);
-  const std::string chosen_at = std::to_string(node_->applied_index());
-  const uint64_t victims =
-      std::clamp(bytes_max / kBytesPerVictim, kVictimsPerSampleMin, kVictimsPerSampleMax);
-  std::vector<Candidate> sample = Sample(policy, totals, one_in * victims);
+std::vector<Evictor::Victim> Evictor::Choose(EvictionPolicy policy, const KeyTotals& totals,
+                                             size_t count, uint64_t bytes_max) {
+  const std::vector<int> draws = PlanDraws(totals, count);
+  keyspace::StripeSet stripes;
+  for (const int stripe : draws) stripes.Merge(keyspace::StripeSet::Of(stripe));
+  const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripes);
+  if (!lock.held()) return {};
+  std::vector<Candidate> sample = Sample(policy, draws);
   std::ranges::make_heap(sample, {}, &Candidate::score);
 
-  std::map<int, EvictionRecord> by_db;
-  uint64_t bytes = 0;
-  {
-    MutexLock lock(chosen_mu_);
-    size_t left = (sample.size() + one_in - 1) / one_in;
-    for (; !sample.empty() && left != 0 && bytes < bytes_max; sample.pop_back()) {
-      std::ranges::pop_heap(sample, {}, &Candidate::score);
-      const Candidate& victim = sample.back();
-      const std::string_view key(names_.data() + victim.name_begin, victim.name_size);
-      const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
-      if (!chosen_.insert(hash).second) continue;
-      EvictionRecord& record = by_db[victim.db];
-      if (record.args.empty()) {
-        record.args.reserve(2 + left);
-        record.args = {std::string(commands::kEvictCommand), chosen_at};
-      }
-      record.args.emplace_back(key);
-      record.hashes.push_back(hash);
-      record.bytes += victim.bytes;
-      bytes += victim.bytes;
-      --left;
+  // A net loop keeps its records small enough to apply them itself.
+  const uint64_t record_bytes_max =
+      engine::ThreadMayBlock() == MayBlock::kNo ? kFastRemovalBytesMax : UINT64_MAX;
+  const size_t one_in = SamplesPerVictim(*keyspace_, policy);
+  size_t evictable = sample.size();
+  std::vector<Victim> victims;
+  victims.reserve(evictable / one_in + 1);
+  MutexLock chosen_lock(chosen_mu_);
+  for (uint64_t bytes = 0; !sample.empty() && victims.size() * one_in < evictable &&
+                           bytes < bytes_max && names_.size() < kNameBytesMax;
+       sample.pop_back()) {
+    std::ranges::pop_heap(sample, {}, &Candidate::score);
+    const keyspace::Object& object = *sample.back().object;
+    const int db = sample.back().db;
+    if (commands::IsReceipt(object) || keyspace_->event_rules().IsStream(db, object.key())) {
+      --evictable;
+      continue;
     }
+    const Victim victim = {.hash = Hash64(object.key(), static_cast<uint64_t>(db)),
+                           .bytes = object.memory_bytes(),
+                           .db = db,
+                           .name_begin = names_.size(),
+                           .name_size = object.key().size()};
+    if (!victims.empty() && bytes + victim.bytes > record_bytes_max) break;
+    if (!chosen_.Insert(victim.hash)) continue;
+    victims.push_back(victim);
+    names_.append(object.key());
+    bytes += victim.bytes;
   }
-  ClearBounded(&names_);
-  budget_->Freeing(bytes);
-  for (auto& [db, record] : by_db) {
-    auto done = [this, on_reply, hashes = std::move(record.hashes),
-                 freed = record.bytes](const engine::WriteResult& result) {
+  return victims;
+}
+
+uint64_t Evictor::Propose(std::vector<Victim> victims, uint64_t chosen_at,
+                          const OnReply& on_reply) {
+  const std::string since = std::to_string(chosen_at);
+  uint64_t total = 0;
+  while (!victims.empty()) {
+    const int db = victims.front().db;
+    std::vector<std::string> args;
+    args.reserve(2 + victims.size());
+    args.emplace_back(commands::kEvictCommand);
+    args.emplace_back(since);
+    std::vector<uint64_t> hashes;
+    hashes.reserve(victims.size());
+    uint64_t bytes = 0;
+    for (const Victim& victim : victims) {
+      if (victim.db != db) continue;
+      args.emplace_back(names_.data() + victim.name_begin, victim.name_size);
+      hashes.push_back(victim.hash);
+      bytes += victim.bytes;
+    }
+    std::erase_if(victims, [db](const Victim& victim) { return victim.db == db; });
+    auto done = [this, on_reply, hashes = std::move(hashes),
+                 bytes](const engine::WriteResult& result) {
       {
         MutexLock lock(chosen_mu_);
-        for (const uint64_t hash : hashes) chosen_.erase(hash);
+        for (const uint64_t hash : hashes) chosen_.Erase(hash);
       }
-      budget_->Freed(freed);
+      budget_->Freed(bytes);
       if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
       if (on_reply) on_reply(result);
     };
-    engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db,
-                                          std::move(record.args), record.bytes, std::move(done));
+    budget_->Freeing(bytes);
+    total += bytes;
+    engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, std::move(args),
+                                          bytes, std::move(done));
   }
-  return bytes;
+  ClearBounded(&names_);
+  return total;
 }
 
 // --- reservations of requests ---
 
 namespace {
 
-// A pass reserves at least this many bytes at a time, and its small writes share them.
+// A long pipeline reserves at least this many bytes at a time, and its small writes share them.
 constexpr uint64_t kReservationBytesMin = 4096;
 // With eviction on, a write is refused outright only if the upper bound of its growth exceeds
 // maxmemory by more than this many bytes, and also by more than maxmemory itself.
@@ -565,8 +619,11 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
     reservation.overshoot += overshoot;
   }
   if (bytes > reservation.left) {
-    const uint64_t taken = std::max(bytes, kReservationBytesMin);
-    const bool fits = budget_.Take(paid ? 0 : limit_bytes(), taken);
+    // A short pipeline takes less, or thousands of clients would use up the headroom.
+    const uint64_t requests_left = batch.requests.size() - batch.pass.next;
+    const uint64_t taken = std::max(bytes, std::min(bytes * requests_left, kReservationBytesMin));
+    const bool fits = budget_.Take(paid ? 0 : limit_bytes(), taken) ||
+                      (evictor_.EvictInline(taken) && budget_.Take(limit_bytes(), taken));
     if (evictor_.NearLimit()) near_limit_();
     if (!fits) return false;
     reservation.taken += taken;

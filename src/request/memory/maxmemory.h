@@ -19,7 +19,6 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <unordered_set>
 #include <utility>
 #include <vector>
 
@@ -32,6 +31,7 @@
 #include "request/batch/batch.h"
 #include "request/batch/stats.h"
 #include "request/memory/database_usage.h"
+#include "request/memory/hash_set.h"
 #include "request/memory/pressure.h"
 #include "request/memory/write_estimate.h"
 
@@ -117,6 +117,9 @@ class Evictor {
   // Evicts keys so that a write that adds `bytes` fits. If memory use is far above the limit,
   // frees only a little more than `bytes`, and leaves the rest of the excess to EvictAhead.
   Outcome EvictFor(uint64_t bytes);
+  // Evicts a round of keys on a net loop, for a write that adds `bytes` and has outrun EvictAhead.
+  // Returns false if nothing was freed, as when much is missing or another thread evicts.
+  bool EvictInline(uint64_t bytes);
   // Evicts keys for up to two milliseconds, aiming for slightly below maxmemory. `expired_bytes` is
   // the memory that key expiry is already freeing. `on_reply` is called with the result of each
   // eviction record, on the thread that applies or fails the record. Returns true if more must be
@@ -131,6 +134,11 @@ class Evictor {
   // A sampled key. Those with higher scores are evicted first.
   struct Candidate {
     uint64_t score = 0;
+    const keyspace::Object* object = nullptr;
+    int db = 0;
+  };
+  struct Victim {
+    uint64_t hash = 0;
     uint64_t bytes = 0;
     int db = 0;
     size_t name_begin = 0;  // An offset into names_.
@@ -144,12 +152,17 @@ class Evictor {
   uint64_t limit() const;
   Outcome Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) KIWI_REQUIRES(mu_);
   KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
-  std::vector<Candidate> Sample(keyspace::EvictionPolicy policy, const KeyTotals& totals,
-                                size_t count) KIWI_REQUIRES(mu_);
-  // Proposes to evict the highest-scoring keys of a sample, up to about `bytes_max`. Returns their
-  // size in bytes.
-  uint64_t EvictWorst(keyspace::EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
-                      const OnReply& on_reply) KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
+  // Returns the stripe of each draw of a sample of `count` keys.
+  std::vector<int> PlanDraws(const KeyTotals& totals, size_t count) KIWI_REQUIRES(mu_);
+  // The caller holds the stripes in `draws` for as long as it uses the result.
+  std::vector<Candidate> Sample(keyspace::EvictionPolicy policy, const std::vector<int>& draws)
+      KIWI_REQUIRES(mu_);
+  // Returns the highest-scoring keys among about `count` sampled ones, up to about `bytes_max`.
+  std::vector<Victim> Choose(keyspace::EvictionPolicy policy, const KeyTotals& totals, size_t count,
+                             uint64_t bytes_max) KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
+  // Proposes one record for each database. Returns the size of the victims in bytes.
+  uint64_t Propose(std::vector<Victim> victims, uint64_t chosen_at, const OnReply& on_reply)
+      KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;
@@ -159,11 +172,11 @@ class Evictor {
 
   Mutex mu_;
   Random random_ KIWI_GUARDED_BY(mu_);
-  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the current sample.
+  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the latest victims.
   Mutex chosen_mu_;
   // Hashes of the keys whose eviction is in flight. A key is not chosen again while it is listed
   // here, so its memory is not counted as free twice.
-  std::unordered_set<uint64_t> chosen_ KIWI_GUARDED_BY(chosen_mu_);
+  HashSet chosen_ KIWI_GUARDED_BY(chosen_mu_);
 };
 
 // --- reservations of requests ---

@@ -237,7 +237,9 @@ def test_a_full_server_answers_retries_and_refuses_new_calls(cluster):
 def test_a_cache_evicts_no_receipt(start_node, policy):
     client = start_node({"maxmemory": "3mb", "maxmemory-policy": policy}).client()
     calls = [once(f"r{i}", "INCR", "n") for i in range(100)]
+    calls += [once(f"long{i}", "EVAL", "return string.rep(redis.call('INCR', 'n'), 1000)", 0) for i in range(20)]
     replies = client.pipeline(calls)
+    assert client.command("PERSIST", "r0") == 1
     assert set(client.pipeline([("SETEX", f"page:{i}", 3600, "x" * 10_000) for i in range(800)])) == {"OK"}
     assert int(info(client)["evicted_keys"]) > 0
     assert client.pipeline(calls) == replies

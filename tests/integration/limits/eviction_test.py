@@ -6,7 +6,7 @@ import pytest
 
 from testing import full_cache
 from testing.cluster import STEADY, wait_equal
-from testing.resp import RespError, info, ok
+from testing.resp import RespError, encode, info, ok
 from testing.suites import slow_except
 from testing.wait import wait_until
 
@@ -136,6 +136,26 @@ def test_all_nodes_evict_the_same_keys(start_cluster):
     wait_equal(cluster.servers)
     with last.client() as client:
         expect_within_limit(client)
+
+
+def test_writes_that_outrun_the_headroom_stay_on_their_loop(start_node):
+    """A batch that moves to a worker is taken from a queue a second time."""
+    node = start_node(options("allkeys-lru") | {"storage.backend": "memory", "runtime.network-threads-max": 1})
+    control, clients = node.client(), [node.client() for _ in range(40)]
+    fill(control, keys=8000)
+    before = info(control)
+    for burst in range(5):
+        node.pause()
+        for number, client in enumerate(clients):
+            client.send(b"".join(encode("SET", f"{burst}:{number}:{i}", VALUE) for i in range(8)))
+        node.resume()
+        assert {client.read() for client in clients for _ in range(8)} == {"OK"}
+    after = info(control)
+    grown = {name: int(after[name]) - int(before[name])
+             for name in ("evicted_keys", "requests_normal", "total_reads_processed")}
+    assert grown["evicted_keys"] > 1000
+    assert grown["requests_normal"] < 1.25 * grown["total_reads_processed"], grown
+    expect_within_limit(control)
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lfu", "volatile-ttl"])

@@ -103,6 +103,33 @@ TEST_P(CheckpointProperty, LoadsTheStateAtBeginWhateverHappensAfterIt) {
   EXPECT_GT(changes, 1000);
 }
 
+// Leaves that merged during the run would overlap the pages that it has written.
+TEST(Checkpoint, SurvivesTheRemovalOfMostKeysOfASlot) {
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, kSmallParts);
+  Db db(keyspace, 0, {.now_ms = 1, .log_index = 1});
+  const auto key = [](int i) { return "{tag}" + std::to_string(i); };
+  for (int i = 0; i < 3000; ++i) StringSet(db, key(i), "v", kNoExpiry);
+  for (int kept : {10, 5}) {
+    const std::string at_begin = Picture(keyspace);
+    Begin(keyspace, checkpointer, 1);
+    files.before_append = [&] {
+      if (checkpointer.progress().pages_written == 0) return;
+      for (int i = kept; i < 3000; ++i) db.Delete(key(i));
+    };
+    ASSERT_TRUE(checkpointer.Run().ok());
+    files.before_append = nullptr;
+    ASSERT_EQ(db.size(), static_cast<uint64_t>(kept));
+    ASSERT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
+    // These keys make the leaves merge, and the next checkpoint must hold the merged ones.
+    for (int i = 3000; i < 4000; ++i) {
+      StringSet(db, key(i), "v", kNoExpiry);
+      db.Delete(key(i));
+    }
+  }
+}
+
 // Returns keys of one slot whose hashes share so many bits that their leaf cannot split.
 std::vector<std::string> CollidingKeys(size_t count) {
   std::vector<std::string> keys;

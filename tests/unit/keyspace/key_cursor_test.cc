@@ -40,6 +40,23 @@ KeyCursor::Step Finish(KeyCursor& cursor, Keys* keys) {
   return step;
 }
 
+// A leaf that merged across the cursor's position would be read again.
+TEST(KeyCursor, SurvivesTheRemovalOfMostKeysOfASlot) {
+  Keyspace keyspace({.databases = 1, .hash_seed = 7});
+  Db db(keyspace, 0, {.now_ms = 1, .log_index = 1});
+  const auto key = [](int i) { return "{tag}" + std::to_string(i); };
+  for (int i = 0; i < 200; ++i) StringSet(db, key(i), "v", kNoExpiry);
+  const Keys expected = LiveKeys(db);
+  KeyCursor cursor(db, {.keys_per_hold = 100, .bytes_per_hold = 1000});
+  Keys seen;
+  KeyList list;
+  ASSERT_EQ(cursor.Next(&list), KeyCursor::Step::kMore);
+  AddTo(list, &seen);
+  for (int i = 12; i < 200; ++i) db.Delete(key(i));
+  ASSERT_EQ(Finish(cursor, &seen), KeyCursor::Step::kEnd);
+  EXPECT_EQ(seen, expected);
+}
+
 // Interleaves writes, an advancing clock that expires keys, and cursor steps.
 class Scenario {
  public:

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/random.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/types/field_index.h"
@@ -24,6 +25,30 @@ std::vector<std::string> ScannedKeys(Keyspace& keyspace) {
   std::vector<std::string> keys;
   At(keyspace).ForEach([&](const Object& object) { keys.emplace_back(object.key()); });
   return keys;
+}
+
+TEST(Scan, TablesShrinkWithTheirKeysAndCursorsStayValid) {
+  Keyspace keyspace({.databases = 1, .hash_seed = 7});
+  Db db = At(keyspace);
+  const auto key = [](int i) { return "{tag}" + std::to_string(i); };
+  constexpr int kStaying = 100;
+  constexpr int kKeys = 5000;
+  for (int i = 0; i < kStaying; ++i) StringSet(db, key(i), "v", kNoExpiry);
+  const uint64_t few_bytes = keyspace.memory_bytes();
+  for (int i = kStaying; i < kKeys; ++i) StringSet(db, key(i), "v", kNoExpiry);
+  std::map<std::string, int> visits;
+  uint64_t cursor = 0;
+  int doomed = kStaying;
+  do {
+    cursor =
+        db.Scan(cursor, 10, [&](const Object& object) { ++visits[std::string(object.key())]; });
+    for (int i = 0; i < 100 && doomed < kKeys; ++i) ASSERT_TRUE(db.Delete(key(doomed++)));
+  } while (cursor != 0);
+  ASSERT_EQ(doomed, kKeys);
+  for (int i = 0; i < kStaying; ++i) EXPECT_EQ(visits[key(i)], 1) << i;
+  EXPECT_LT(keyspace.memory_bytes(), few_bytes + 1500);
+  for (int i = 0; i < kStaying; ++i) ASSERT_TRUE(db.Delete(key(i)));
+  EXPECT_LT(db.BytesInSlot(KeySlot("tag")), 200u);
 }
 
 class ScanProperty : public ::testing::TestWithParam<uint64_t> {};
