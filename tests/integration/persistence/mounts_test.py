@@ -12,14 +12,15 @@ from testing.wait import wait_until
 pytestmark = [pytest.mark.suite("durability"), pytest.mark.heavy, pytest.mark.needs("root", "fuse")]
 
 
-@pytest.fixture
-def mount(tmp_path):
-    """Yields the point at which rclone has mounted a local folder, with its default options."""
+@pytest.fixture(params=["off", "writes"])
+def mount(request, tmp_path):
+    """Yields the point at which rclone has mounted a local folder. With a cache, no upload begins during the test."""
     store, point = tmp_path / "store", tmp_path / "mount"
     store.mkdir()
     point.mkdir()
     rclone = subprocess.Popen(["rclone", "mount", store, point, "--config", os.devnull,
-                               "--cache-dir", tmp_path / "cache"])
+                               "--cache-dir", tmp_path / "cache", "--vfs-cache-mode", request.param,
+                               "--vfs-write-back", "1h"])
     try:
         wait_until("the folder is mounted", point.is_mount)
         yield point
