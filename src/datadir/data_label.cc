@@ -12,6 +12,7 @@
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
 #include "storage/fs/filesystem.h"
+#include "storage/kv/wal_order.h"
 
 namespace kiwi::datadir {
 namespace {
@@ -88,8 +89,10 @@ bool IsLogFile(std::string_view name, std::string_view engine) {
   const size_t dot = name.find_first_not_of("0123456789");
   if (dot == 0 || dot == std::string_view::npos) return name == "CURRENT";
   const std::string_view suffix = name.substr(dot);
-  // A text log may be named after a port or a date. These two engines would take it for their own.
-  if (suffix == ".log") return name.front() == '0' || engine == "rocksdb" || engine == "leveldb";
+  // A text log may be named after a date, as in 20270105.log, but these two engines reach such
+  // numbers too.
+  if (storage::IsWalPath(name))
+    return name.front() == '0' || engine == "rocksdb" || engine == "leveldb";
   return suffix == ".segment" || suffix == ".sst" || suffix == ".ldb" || suffix == ".blob";
 }
 

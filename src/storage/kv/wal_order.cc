@@ -26,6 +26,15 @@ std::string EncodeSyncNote(uint64_t number, uint64_t synced_bytes) {
 
 }  // namespace
 
+bool IsWalPath(std::string_view path) {
+  constexpr size_t kDigitsMin = 6;
+  path.remove_prefix(path.rfind('/') + 1);
+  const size_t digits = std::min(path.find_first_not_of("0123456789"), path.size());
+  return digits >= kDigitsMin && path.substr(digits) == ".log";
+}
+
+bool IsForeignLog(std::string_view name) { return name.ends_with(".log") && !IsWalPath(name); }
+
 uint64_t WalNumber(std::string_view path) {
   path.remove_prefix(path.rfind('/') + 1);
   uint64_t number = 0;

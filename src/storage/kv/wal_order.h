@@ -21,7 +21,12 @@
 
 namespace kiwi::storage {
 
-inline bool IsWalPath(std::string_view path) { return path.ends_with(".log"); }
+// Returns true for a name that RocksDB and LevelDB give to a log file: at least six digits, and
+// ".log".
+bool IsWalPath(std::string_view path);
+// Returns true for any other name that ends in ".log". The engines would take a text log such as
+// 6379.log for their own, so their adapters leave these names out of directory listings.
+bool IsForeignLog(std::string_view name);
 // Returns the number in the name of a log file.
 uint64_t WalNumber(std::string_view path);
 // Scans `bytes`, the contents of write-ahead log `number`, for sync notes, and returns how many

@@ -12,7 +12,7 @@ from testing.cluster import wait_condition
 from testing.ctl import ctl, succeeded
 from testing.keys import KEY_FILE, NONE, new_key, write_keys
 from testing.resp import encode, ok
-from testing.server import Server
+from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
 
 IGNORED, INCOMPLETE = "file-not-loaded", "adoption-incomplete"
@@ -335,13 +335,16 @@ def test_declined_persistence_keeps_only_what_is_saved(start_node, tmp_path):
     assert start_node(declined, folder=tmp_path).command("GET", "order") == b"old"
 
 
-def test_text_logs_in_the_folder_of_the_raft_log_are_left_alone(start_node, tmp_path):
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_text_logs_in_the_folder_of_the_raft_log_are_left_alone(start_node, tmp_path, engine):
     logs = tmp_path / "data" / "log"
     (logs / "old").mkdir(parents=True)
-    for name in ("6379.log", "redis.log.1.gz", "old/redis.log"):
+    names = ("6379.log", "1.log", "redis.log.1.gz", "old/redis.log")
+    for name in names:
         (logs / name).write_text("text")
     (logs.parent / "dump.rdb").write_bytes(RDB)
-    node = start_node({"dir": logs.parent, "logfile": logs / "redis.log"})
-    node.stop()
-    assert node.start().command("GET", "order") == b"old"
-    assert (logs / "6379.log").read_text() == "text"
+    node = start_node({"dir": logs.parent, "logfile": logs / "redis.log", "storage.backend": engine})
+    ok(node.command("SET", "new", "logged"))
+    node.kill()
+    assert node.start().command("MGET", "order", "new") == [b"old", b"logged"]
+    assert all((logs / name).read_text() == "text" for name in names)

@@ -130,6 +130,12 @@ class LevelEnv final : public leveldb::EnvWrapper {
         cold_(options.profile == Profile::kCold),
         order_(order) {}
 
+  leveldb::Status GetChildren(const std::string& path, std::vector<std::string>* names) override {
+    const leveldb::Status s = EnvWrapper::GetChildren(path, names);
+    std::erase_if(*names, IsForeignLog);
+    return s;
+  }
+
   leveldb::Status NewWritableFile(const std::string& path,
                                   leveldb::WritableFile** result) override {
     const bool is_wal = IsWalPath(path);

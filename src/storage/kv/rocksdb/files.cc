@@ -88,6 +88,13 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
     return s;
   }
 
+  IOStatus GetChildren(const std::string& path, const IOOptions& options,
+                       std::vector<std::string>* names, IODebugContext* dbg) override {
+    IOStatus s = target_->GetChildren(path, options, names, dbg);
+    std::erase_if(*names, IsForeignLog);
+    return s;
+  }
+
   // Syncs the directory first, because RocksDB would otherwise install CURRENT before the name of
   // its MANIFEST is durable.
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
