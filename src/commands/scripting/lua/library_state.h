@@ -3,7 +3,7 @@
 // such a change would be lost.
 //
 // The image holds the old values, and this class only lists the objects to compare with it. It
-// neither allocates in Lua's heap nor charges work, so a call that changes nothing is unaffected.
+// neither allocates in Lua's heap nor charges work.
 #pragma once
 
 #include <cstddef>

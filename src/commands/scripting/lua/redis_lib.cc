@@ -91,10 +91,11 @@ int CallCommand(lua_State* L, bool raise) {
   Run& run = RunOf(L);
   ChargeArguments(L, t_call.args);
   // A function that has changed its library must not store what it derives from that change. The
-  // comparison is free of charge, so it is repeated only after the call has done as much work.
-  if (run.library != nullptr && HeapOf(L).budget <= run.compare_at_budget &&
-      run.host->MayWrite(t_call.args)) {
+  // call's other work since the last comparison counts toward the price of this one.
+  if (run.library != nullptr && run.host->MayWrite(t_call.args)) {
     StopIfLibraryChanged(L);
+    if (HeapOf(L).budget > run.compare_at_budget)
+      Charge(L, HeapOf(L).budget - run.compare_at_budget);
     run.compare_at_budget = HeapOf(L).budget - run.library->values();
   }
   t_call.reply.clear();

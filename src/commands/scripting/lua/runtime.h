@@ -43,7 +43,7 @@ struct Run {
   const LibraryState* library = nullptr;   // null if the call has no state that it must keep
   std::string_view image = {};             // the image from which the call has started
   std::string_view changed_variable = {};  // set with Stop::kChangedLibrary
-  // The work budget at or below which the next write compares the library's state.
+  // The work budget at or below which the next comparison of the library's state is free.
   int64_t compare_at_budget = std::numeric_limits<int64_t>::max();
 };
 
