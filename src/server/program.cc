@@ -36,6 +36,7 @@
 #include "commands/scripting/lua/interpreter.h"
 #include "config/command_line.h"
 #include "config/config.h"
+#include "config/secret.h"
 #include "datadir/data_dir.h"
 #include "engine/engine.h"
 #include "monitoring/metrics_service.h"
@@ -326,6 +327,12 @@ int CheckConfig(const config::CommandLine& line) {
   if (options.ok() && options->member.bootstrap == "auto" &&
       !options->member.initial_members.empty() && !options->peers.bootstrap) {
     std::puts("if none of the initial members has data, they wait for kiwi-ctl create");
+  }
+  const auto text_of = [&config](std::string_view name) { return config->GetText(name); };
+  if (config::RaftPortAdmitsAnyone(text_of) && text_of("storage.backend") != "memory") {
+    std::puts(
+        "without a raft.secret, the start will fail if a command or a backup has given the user "
+        "default a password; it has none if ACL GETUSER default shows the flags on and nopass");
   }
   std::puts("the configuration is valid");
   return 0;

@@ -71,10 +71,19 @@ def test_a_cluster_without_a_raft_secret_takes_no_password_at_run_time(start_nod
     assert node.command("PING") == "PONG"
 
 
-def test_a_stored_password_needs_a_raft_secret_too(start_node):
+def test_the_check_names_that_a_stored_password_would_stop_the_start():
+    member = {"raft.port": free_port(), "raft.insecure": "no"}
+    assert "the start will fail if" in check_config(member)
+    for harmless in ({"raft.secret": SECRET}, {"raft.port": 0}, {"storage.backend": "memory"}):
+        said = check_config(member | harmless)
+        assert "is valid" in said and "will fail" not in said
+
+
+@pytest.mark.parametrize("end", [Server.stop, Server.kill])
+def test_a_stored_password_needs_a_raft_secret_too(start_node, end):
     node = start_node(tls=False)
     ok(node.command("CONFIG", "SET", "requirepass", SECRET))
-    node.stop()
+    end(node)
     node.args |= {"raft.port": free_port(), "raft.insecure": "no"}
     assert "needs a raft.secret" in node.refused_start()
     node.args["raft.secret"] = SECRET

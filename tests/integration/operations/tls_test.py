@@ -262,6 +262,15 @@ def test_only_an_expired_ca_in_use_raises_a_condition(start_node, tmp_path):
     wait_until("the condition ends", lambda: "certificate-expiring" not in str(node.command("RAFT.STATUS")))
 
 
+def test_an_expired_root_counts_if_it_has_issued_an_intermediate_ca_in_use(start_node, tmp_path):
+    root = certificates.CA(tmp_path, "root", days=-1)
+    intermediate, bundle = certificates.CA(tmp_path, "intermediate", parent=root), tmp_path / "bundle.crt"
+    bundle.write_bytes(root.file.read_bytes() + intermediate.file.read_bytes())
+    files = intermediate.issue("leaf", days=300).server_args()
+    node = start_node(files | {"tls-ca-cert-file": bundle, "tls-port": free_port()}, tls=False)
+    wait_until("the node says so", lambda: "the ca certificate has expired" in str(node.command("RAFT.STATUS")))
+
+
 def test_changed_files_are_loaded_unless_they_are_bad(start_node):
     live, renewed = certificates.shared_ca().issue("live", days=3), certificates.shared_ca().issue("renewed", days=90)
     node = start_node(live.server_args() | {"metrics.port": free_port()}, tls=True)
