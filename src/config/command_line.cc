@@ -152,7 +152,7 @@ Common options:
   --raft.join HOST:PORT             join the cluster that this node belongs to
   --metrics.port PORT               serve /metrics and /health over HTTP
 
-Restoring, on the first start with an empty directory (see docs/guides/backup.md):
+Restoring, on the first start with an empty directory (docs/guides/backup.md):
   --restore-from BACKUP|ARCHIVE     start a new cluster from this data
 
   --check-config                    check the configuration and exit

@@ -100,14 +100,16 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
   return nearest.empty() ? std::nullopt : FindOption(nearest);
 }
 
-// Returns true if the variable's name speaks of logins, permissions, encryption or auditing.
+// Returns true if the variable's name speaks of credentials, permissions, admitted addresses,
+// encryption or auditing. A user's name alone, as in KIWI_USERNAME, protects nothing.
 bool SoundsProtective(const std::string& name) {
   constexpr std::string_view kParts[] = {
-      "_ACL",     "_AUDIT",     "AUTH_",           "AUTHENT",           "AUTHORIZ", "_CA_",
-      "CERT",     "CREDENTIAL", "CRYPT",           "_DISABLE_COMMANDS", "KEYFILE",  "KEY_COMMAND",
-      "KEY_FILE", "_PASS_",     "PASSFILE",        "PASSPHRASE",        "PASSW",    "PROTECT",
-      "_PW_",     "_PWD_",      "_RENAME_COMMAND", "REQUIREPASS",       "SECRET",   "SSL",
-      "TLS",      "TOKEN",      "_USERS_"};
+      "_ACL",     "_AUDIT",     "AUTH_",           "AUTHENT",           "AUTHORIZ",  "_CA_",
+      "CERT",     "CREDENTIAL", "CRYPT",           "_DISABLE_COMMANDS", "KEYFILE",   "KEY_COMMAND",
+      "KEY_FILE", "_PASS_",     "PASSFILE",        "PASSPHRASE",        "PASSW",     "PROTECT",
+      "_PW_",     "_PWD_",      "_RENAME_COMMAND", "REQUIREPASS",       "SECRET",    "SSL",
+      "TLS",      "TOKEN",      "_USERS_",         "_ALLOWED_",         "ALLOWLIST", "WHITELIST",
+      "_BIND_"};
   const std::string words = AsciiUpper(name) + "_";
   return words.ends_with("_KEY_") || std::ranges::any_of(kParts, [&words](std::string_view part) {
            return words.find(part) != std::string::npos;

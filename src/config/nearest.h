@@ -18,7 +18,7 @@ class Nearest {
  public:
   explicit Nearest(std::string_view wanted)
       : wanted_(AsciiLower(wanted.substr(0, 64))),
-        best_(std::max<size_t>(2, wanted_.size() / 3) + 1) {}
+        best_(std::clamp<size_t>(wanted_.size() / 3, 2, kDistanceMax) + 1) {}
 
   // Among equally similar names, the first one offered wins.
   void Offer(std::string_view name, std::string_view shown) {
@@ -31,6 +31,9 @@ class Nearest {
   std::string Take() { return std::move(name_); }
 
  private:
+  // A limit that grew with the length would let a shared section pass for a similar name.
+  static constexpr size_t kDistanceMax = 5;
+
   // Returns the Levenshtein distance.
   static size_t Distance(std::string_view a, std::string_view b) {
     std::vector<size_t> row(b.size() + 1);

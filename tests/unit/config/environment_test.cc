@@ -104,7 +104,8 @@ TEST_F(Variables, UnknownOneThatShouldProtectStopsTheStart) {
   for (const char* name :
        {"KIWI_REQUIRE_PASS", "KIWI_REQUIREPAS", "KIWI_PASSWORD", "KIWI_PASSWORD_FILE", "KIWI_AUTH",
         "KIWI_RAFT_SECERT", "KIWI_SECRET", "KIWI_ACL_FILE", "KIWI_TLS", "KIWI_TLS_PORT_NUMBER",
-        "KIWI_ENCRYPTION_KEY", "KIWI_MASTER_KEY", "KIWI_requirepass"}) {
+        "KIWI_ENCRYPTION_KEY", "KIWI_MASTER_KEY", "KIWI_requirepass", "KIWI_BIND_ADDRESS",
+        "KIWI_ALLOWED_IPS", "KIWI_IP_WHITELIST"}) {
     Export(name, "hush");
     EXPECT_THAT(
         std::string(Load().status().message()),
@@ -117,7 +118,7 @@ TEST_F(Variables, UnknownOneCausesWarning) {
   Export("KIWI_NOTHING_OF_THE_KIND", "hush");
   Export("KIWI_RAFT_CHECKPOINT_BYTS", "1");
   for (const char* name :
-       {"KIWI_HOST", "KIWI_KEY_PREFIX", "KIWI_BYPASS", "KIWI_AUTHOR", "KIWI_URL"})
+       {"KIWI_HOST", "KIWI_KEY_PREFIX", "KIWI_BYPASS", "KIWI_AUTHOR", "KIWI_URL", "KIWI_USERNAME"})
     Export(name, "app");
   EXPECT_THAT(Load().value()->warnings(),
               ::testing::IsSupersetOf({::testing::EndsWith("name=KIWI_HOST"),

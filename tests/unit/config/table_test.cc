@@ -118,6 +118,9 @@ TEST(OptionTable, SuggestsNearestName) {
   EXPECT_EQ(NearestOption("raft.fsnc"), "raft.fsync");
   EXPECT_EQ(NearestOption("network", "prot"), "port");
   EXPECT_EQ(NearestSection("runtime.scalling"), "runtime.scaling");
+  EXPECT_EQ(NearestOption("runtime.priority.default-priorty"), "runtime.priority.default-priority");
+  EXPECT_EQ(NearestOption("runtime.priority.user-priorities"), "");
+  EXPECT_EQ(NearestOption("runtime.scaling.network-delay-low-us"), "");
   EXPECT_EQ(NearestOption("nothing-of-the-kind-at-all"), "");
 }
 
