@@ -134,7 +134,8 @@ def leave_valkey_volume(volume, owner, with_aof):
 @pytest.mark.parametrize("name", re.findall(r"^  ([a-z0-9-]+):$", DROP_IN.read_text(), re.MULTILINE))
 def test_a_service_that_was_written_for_redis_or_valkey_works(podman, tmp_path, name):
     service = read_yaml(DROP_IN)["services"][name]
-    expected = {"owner": USER, "aof": False, "keeps": True, "password": None, "port": 6379} | service.get("x-test", {})
+    expected = {"owner": USER, "aof": False, "persists": True, "password": None, "port": 6379}
+    expected |= service.get("x-test", {})
     volume = tmp_path / "volume"
     volume.mkdir()
     leave_valkey_volume(volume, expected["owner"], expected["aof"])
@@ -155,8 +156,8 @@ def test_a_service_that_was_written_for_redis_or_valkey_works(podman, tmp_path, 
             compose("up", "--detach", "--force-recreate", name)
             wait_until("it serves", lambda: remote("PING") == "PONG", SECONDS, 0.2)
             assert "healthcheck" not in service or podman.healthy(container)
-            assert remote("GET", "old") == ("kept" if expected["keeps"] else "")
-            assert remote("INCR", "starts") == ("2" if expected["keeps"] and turn == "second" else "1")
+            assert remote("GET", "old") == "kept"
+            assert remote("INCR", "starts") == ("2" if expected["persists"] and turn == "second" else "1")
         process = re.search(r"process_id:(\d+)", remote("INFO", "server"))[1]
         assert podman("exec", container, "grep", "^Uid:", f"/proc/{process}/status").split()[1] != "0"
     finally:

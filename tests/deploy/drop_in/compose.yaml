@@ -1,5 +1,6 @@
 # Service definitions in the styles of popular projects. image_test.py changes only their image, and starts each in a
 # volume that Valkey has left. x-test says who owns that volume, whether it has an AOF, and what a client should find.
+# Every service loads Valkey's data, even one whose own writes do not persist.
 name: drop-in
 
 services:
@@ -49,7 +50,7 @@ services:
     security_opt: ["no-new-privileges:true"]
     command: [--save, "", --appendonly, "no", "--requirepass ${REDIS_PASSWORD}"]
     volumes: ["${VOLUME}:/data:ro"]
-    x-test: {password: hush, keeps: false}
+    x-test: {password: hush, persists: false}
   airflow:
     image: redis:7.2-bookworm
     expose: [6379]
