@@ -35,9 +35,16 @@ class ClientGate {
   bool loading() const { return loading_.load(std::memory_order_acquire); }
   bool open() const { return state() == identity::State::kServing && !loading(); }
   bool fenced() const { return state() == identity::State::kFenced; }
-  // Returns true if clients should wait for the gate to open. INFO reports that as `loading`,
-  // because client libraries wait for no other field.
-  bool clients_should_wait() const { return !open() && !fenced(); }
+  // Returns true if the gate is open, and linearizable reads work.
+  bool serves() const { return open() && !reads_fail_.load(std::memory_order_relaxed); }
+  // Returns true if new connections get LOADING, and should wait for that to end. INFO reports that
+  // as `loading`, because client libraries wait for no other field.
+  bool clients_should_wait() const {
+    return !(read_faults_count_ ? serves() : open()) && !fenced();
+  }
+  // Sets whether a read fault makes clients wait. It must not if they accept stale data by default,
+  // or are cluster clients, which look for another node after CLUSTERDOWN.
+  void CountReadFaults(bool on) { read_faults_count_ = on; }
   // Returns the name of state(), or "loading" if nothing else closes the gate.
   std::string_view StateName() const;
   // Returns true once this shard has checked in with the cluster, that is, when the source kShard
@@ -59,8 +66,8 @@ class ClientGate {
   // Returns the error reply for PING, or an empty string. Takes no lock while reads work.
   std::string PingError() const KIWI_EXCLUDES(mu_);
   // Returns true if a connection must be closed now, because it was opened before this node was
-  // fenced. Such connections stay open for kFarewellMs after the fencing, so that their clients can
-  // receive the error. Both arguments are monotonic times.
+  // fenced. Such connections stay open for kFarewellMs after the fencing, so that the replies in
+  // progress arrive. Both arguments are monotonic times.
   bool EndsConnection(int64_t created_ms, int64_t now_ms) const {
     const int64_t fenced_ms = fenced_ms_.load(std::memory_order_relaxed);
     return fenced() && created_ms <= fenced_ms && now_ms - fenced_ms > kFarewellMs;
@@ -72,6 +79,7 @@ class ClientGate {
   std::atomic<identity::State> state_{identity::State::kServing};
   std::atomic<bool> loading_{false};
   std::atomic<bool> reads_fail_{false};
+  std::atomic<bool> read_faults_count_{true};
   std::atomic<bool> checked_in_{true};
   std::atomic<int64_t> fenced_ms_{0};
   mutable Mutex mu_;

@@ -158,6 +158,8 @@ WriteResult ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
     node.Kick(MayBlock::kYes);
     return written.Wait(node.runtime().Never());
   }
+  if (std::string error = client->Refusal(); !error.empty())
+    return Status(StatusCode::kUnavailable, std::move(error));
   if (client->shared() != nullptr && commands::IsSharedChange(args))
     return ExecuteSharedChange(*client, args);
   for (uint64_t digest = client->user().digest;;) {

@@ -29,12 +29,14 @@ namespace kiwi::engine {
 class ClientWriteScope {
  public:
   // `recheck` is called if the client's ACL user has changed. It returns an error message to stop
-  // the command, or an empty string to let it continue. `shared` may be null. All arguments must
-  // outlive this object.
+  // the command, or an empty string to let it continue. `refusal` is called before the command's
+  // first write, and returns the same. `shared` may be null. All arguments must outlive this
+  // object.
   ClientWriteScope(const commands::SessionView& session, FunctionRef<std::string()> recheck,
-                   commands::SharedView* shared)
+                   FunctionRef<std::string()> refusal, commands::SharedView* shared)
       : session_(session),
         recheck_(recheck),
+        refusal_(refusal),
         shared_(shared),
         outer_(std::exchange(current_, this)) {}
   ~ClientWriteScope() { current_ = outer_; }
@@ -47,6 +49,7 @@ class ClientWriteScope {
   bool IsFor(const commands::SessionView& session) const { return &session == &session_; }
   const acl::AclUser& user() const { return session_.user(); }
   std::string Recheck() const { return recheck_(); }
+  std::string Refusal() const { return log_index_ == 0 && !incomplete_ ? refusal_() : ""; }
   void NoteWrite(uint64_t log_index) { log_index_ = log_index; }
   // Returns the log index of the last write, or 0.
   uint64_t log_index() const { return log_index_; }
@@ -70,6 +73,7 @@ class ClientWriteScope {
 
   const commands::SessionView& session_;
   const FunctionRef<std::string()> recheck_;
+  const FunctionRef<std::string()> refusal_;
   commands::SharedView* const shared_;
   ClientWriteScope* const outer_;
   uint64_t log_index_ = 0;

@@ -154,6 +154,13 @@ void ClientBatch::ReadRefused() {
   path_.dispatcher.Resume(*this);
 }
 
+bool ClientBatch::sheddable() const {
+  for (size_t i = pass.begin; i < pass.next; ++i) {
+    if (path_.admission.WaitsAtOpenCircuit(session(), requests[i])) return false;
+  }
+  return Batch::sheddable();
+}
+
 void ClientBatch::Failed(raft::ProposalError error) {
   if (trace_id != nullptr) [[unlikely]]
     KIWI_TRACE(*trace_id, "write failed error=\"{}\"", engine::ProposalErrorText(error));
@@ -228,12 +235,12 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   return RunCommand(batch, request);
 }
 
-// Returns kMoveToWorker, unless the circuit breaker refuses that wait.
+// Returns kMoveToWorker, unless the circuit breaker forbids that wait.
 Step BatchRunner::AskForWorker(Batch& batch, const Request& request) {
   const bool asks = engine::CurrentLoop() != nullptr && engine::IsOnKeyspace(*request.command) &&
                     !batch.next_has_blocked();
   if (asks && !path_.breaker.Admit(Circuit::kWorkers, batch.priority(), batch.watched))
-    return batch.Reject(path_.breaker.Refuse(Circuit::kWorkers, batch.priority()));
+    return path_.admission.AtOpenCircuit(batch, Circuit::kWorkers);
   batch.pass.needs_worker = true;
   batch.submission.refused = false;
   return Step::kMoveToWorker;
@@ -243,8 +250,13 @@ Step BatchRunner::AskForWorker(Batch& batch, const Request& request) {
 bool BatchRunner::Reject(Batch& batch, Request& request, Step step) {
   if (step != Step::kReject && step != Step::kRejectVerbatim) return false;
   const std::string error = std::exchange(batch.need.error, {});
-  step == Step::kReject ? path_.recorder.Reject(batch, request, error)
-                        : path_.recorder.RejectVerbatim(batch, request, error);
+  if (path_.admission.ClosesInstead(batch, request, error)) {
+    path_.recorder.RejectByClosing(batch, request, error);
+  } else if (step == Step::kReject) {
+    path_.recorder.Reject(batch, request, error);
+  } else {
+    path_.recorder.RejectVerbatim(batch, request, error);
+  }
   return true;
 }
 
@@ -401,7 +413,11 @@ Step BatchRunner::ExecuteLocally(Batch& batch, Request& request) {
       error = check({path_.server, session.user().permissions, command, args, request.db});
     return error;
   };
-  engine::ClientWriteScope client(session, recheck, path_.server.shared);
+  // MIGRATE writes only after the target has the keys, when it is too late to refuse.
+  const auto refusal = [&] {
+    return request.command->Is(commands::Special::kMigrate) ? "" : path_.admission.ChangeError();
+  };
+  engine::ClientWriteScope client(session, recheck, refusal, path_.server.shared);
   const size_t begin = batch.outcome.replies.size();
   const Step step = path_.reads.Execute(batch, request);
   if (client.outcome_unknown() && !session.reports_unknown()) {
@@ -443,6 +459,7 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   if (batch.session().closed() || path_.dispatcher.paused()) return path_.dispatcher.Resume(batch);
   batch.BeginPass(path_.admission.slots_version());
   batch.session().SetBlocked(false);
+  path_.queue_users.Note(batch.session().user().name);  // The wait may have taken hours.
   Request& request = batch.requests[batch.pass.next];
   const std::optional<Step> refusal = path_.admission.Admit(batch, request);
   const Step step = refusal ? *refusal : ExecuteWrite(batch, request);
@@ -618,12 +635,13 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
     const Request& request = batch.requests[i];
     if (request.state == RequestState::kAnswered) {
       batch.AppendEarlyReply(request);
-    } else if (unknown && !batch.session().reports_unknown()) {
+    } else if (unknown ? !batch.session().reports_unknown()
+                       : path_.admission.ClosesInstead(batch, request, text)) {
       // Close the connection instead of replying. Clients take an error as proof that nothing
       // happened, but treat a broken connection as an unknown outcome.
       path_.recorder.counters().RecordError(text);
       batch.session().CloseAfterReply();
-      break;
+      return CompleteUnlessHeld(batch);
     } else if (!request.suppressed) {
       resp::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
       path_.recorder.counters().RecordError(text);
@@ -634,8 +652,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   // unknown, as after a leader change, let the request try again instead.
   if ((pass.memory.awaited() && !unknown) || read_fails) {
     batch.DropRecords();
-    path_.recorder.RejectVerbatim(batch, batch.requests[pass.next],
-                                  unknown ? std::string(engine::kNoLeaderError) : text);
+    Reject(batch, batch.requests[pass.next],
+           batch.RejectVerbatim(unknown ? engine::kNoLeaderError : std::string_view(text)));
     Advance(batch);
   }
   CompleteUnlessHeld(batch);

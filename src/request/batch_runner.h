@@ -86,6 +86,7 @@ class ClientBatch final : public Batch {
   void Run() override;
 
   // --- raft::Proposal and raft::ReadWaiter ---
+  bool sheddable() const override;
   void Failed(raft::ProposalError error) override;
   void ReadReady(raft::ReadProof proof) override;
   void ReadRefused() override;

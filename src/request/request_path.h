@@ -14,6 +14,7 @@
 #include "request/stages/command_recorder.h"
 #include "request/stages/fetcher.h"
 #include "request/stages/peer_requests.h"
+#include "request/stages/queue_users.h"
 #include "request/stages/read_path.h"
 #include "request/stages/script_runner.h"
 #include "request/stages/transaction_runner.h"
@@ -64,8 +65,9 @@ struct RequestPath {
         memory(&keyspace, &node, in.pressure, in.stats, std::move(in.near_memory_limit)),
         redirect(&node, &keyspace.slots()),
         authorizer(&node, &keyspace, in.users, &gate, &recorder),
+        queue_users(&peers, &node.runtime()),
         admission(&node, &authorizer, &gate, &keyspace, in.cluster_enabled ? &redirect : nullptr,
-                  &breaker, &memory, &recorder),
+                  &breaker, &queue_users, &memory, &recorder),
         reads(&keyspace, &node, in.server, &dispatcher, &admission, in.events, &recorder),
         access(&keyspace, &node, &reads),
         fetcher(&keyspace, &node),
@@ -74,7 +76,7 @@ struct RequestPath {
                      in.settings_write_of),
         lookups(&peers, &keyspace, in.clients, &admission, &server),
         parked(&node.runtime(), &dispatcher),
-        blocking(&keyspace, &blocked, &node, &dispatcher, &reads, &recorder) {}
+        blocking(&keyspace, &blocked, &node, &dispatcher, &reads, &recorder, &queue_users) {}
 
   // Ends the wait of a client that has been marked as closed or unblocked.
   void EndWait(uint64_t client_id, WaitEnd end) {
@@ -98,6 +100,7 @@ struct RequestPath {
   MemoryLimiter memory;
   Redirect redirect;
   Authorizer authorizer;
+  QueueUsers queue_users;
   Admission admission;
   ReadPath reads;
   KeyspaceAccess access;

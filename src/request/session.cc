@@ -59,7 +59,6 @@ Session::Session(const SessionServices* services, net::Connection* connection,
       parser_(&path_.keyspace, &state_, services->stats),
       buffers_(services->settings, &path_.backpressure, &state_),
       last_active_ms_(record_->endpoint.created_ms) {
-  batch_.watched.SetConnected(record_->endpoint.created_ms);
   connection_->SetHandler(this);
   home_->Add(this);
   // Submit an empty batch to log in by client certificate. Like AUTH, the login may have to wait
@@ -160,7 +159,13 @@ void Session::DeleteIfDone() {
 void Session::Pump(int64_t now_ns) {
   if (state_.closed() || connection_ == nullptr || moving_ || connection_->suspended()) return;
   const bool replies_left = batch_.outcome.deferred.pending();
-  if (!replies_left && (state_.closing() || path_.dispatcher.draining())) return;
+  if (!replies_left && state_.closing()) return;
+  if (!replies_left && path_.dispatcher.draining()) {
+    // Close before the client sends a request that would get no reply. Listeners still get the
+    // messages of the last writes.
+    if (!state_.listens()) connection_->CloseAfterFlush();
+    return;
+  }
   // A blocked client that has moved here holds up its queue until it is submitted.
   if (buffers_.MustAwaitReader(*connection_) && !batch_.next_has_blocked())
     return AwaitReader(now_ns);
@@ -250,6 +255,8 @@ void Session::RunOnLoop() {
     return;
   }
   last_active_ms_ = now_ns / kNsPerMs;
+  if (!record_->Has(connection::ClientRecord::kServed) && path_.gate.serves())
+    record_->SetFlag(connection::ClientRecord::kServed, true);
   undelivered_bytes_.reset();
   connection_->HoldInput(0);
   outcome.memory.reservation.Resize(0);
@@ -528,6 +535,7 @@ bool Session::HasReceivedOutput() {
 
 void Session::Tick(int64_t now_ms) {
   if (connection_ == nullptr || OverOutputLimit(now_ms)) return;
+  if (!in_flight_ && path_.dispatcher.draining()) return Pump(now_ms * kNsPerMs);
   if (now_ms - reply_peak_since_ms_ >= kReplyPeakMs) {
     reply_peak_ = 0;
     reply_peak_since_ms_ = now_ms;
@@ -547,6 +555,11 @@ void Session::Tick(int64_t now_ms) {
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kHandoverMs &&
       !record_->Has(connection::ClientRecord::kBlocked))
     path_.parked.Interrupt(id());
+  // Nor may it keep one of maxclients while a disk hangs. An election gets time to end.
+  constexpr int64_t kLeftMs = 2000;
+  if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kLeftMs &&
+      (batch_.watched.waits(Circuit::kLog) || !path_.breaker.all_closed()))
+    return CloseSoon("it left while it waited");
   if (const ClientLimit limit = buffers_.CheckProgress(*connection_, in_flight_, now_ms);
       limit != ClientLimit::kNone)
     return CloseOver(limit);

@@ -417,8 +417,11 @@ void BindSettings(Config* config, Server* server) {
     parts->autoscaler.SetOptions(CompleteAutoscalerOptions(o));
   });
   config->Follow(acl::UserRows, [parts](const auto& o) { parts->cluster_users.SetOptions(o); });
-  config->Follow(connection::ClientRows,
-                 [parts](const auto& o) { parts->client_settings.SetOptions(o); });
+  config->Follow(connection::ClientRows, [parts](const auto& o) {
+    parts->client_settings.SetOptions(o);
+    parts->client_gate.CountReadFaults(!parts->options.cluster_enabled &&
+                                       o.reads.level == commands::ReadLevel::kLinearizable);
+  });
   config->Follow(connection::PriorityRows,
                  [parts](const auto& o) { parts->client_settings.SetDefaultPriorities(o); });
   config->OnChange(membership::MemberRows,

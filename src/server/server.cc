@@ -1,7 +1,6 @@
 #include "server/server.h"
 
 #include <algorithm>
-#include <chrono>
 #include <utility>
 
 #include "base/log.h"
@@ -17,11 +16,11 @@ namespace kiwi::server {
 namespace {
 
 constexpr int64_t kCheckInPatienceNs = 3'000'000'000;
-constexpr int64_t kRedirectNsMax = 1'000'000'000;
+constexpr int64_t kRedirectNsMax = 3'000'000'000;
+constexpr int64_t kSlotMapRefreshNs = 500'000'000;
 // The part of the shutdown timeout that is left for removing an unfinished checkpoint and exiting.
 constexpr int64_t kExitingMs = 1000;
 constexpr int64_t kStopPollMs = 20;
-constexpr std::chrono::milliseconds kQuietPeriod{100};
 
 bool HasOtherVoters(Components& parts) {
   return parts.engine->node().membership().voters.size() > 1;
@@ -48,19 +47,26 @@ bool AcceptsClients(Components& parts, int64_t started_ns) {
          !parts.membership.identity.ExpectsRestart();
 }
 
-// Called after stepping down as leader. Keeps redirecting clients until they stop sending, for at
-// most a second. This is needed because Redis Cluster clients learn of a new leader only through
-// MOVED, and report an error if the connection closes with a command unanswered.
-void AwaitQuiet(Components& parts, int64_t deadline_ns) {
+// Called after stepping down as leader. Redis Cluster clients learn of a new leader only through
+// MOVED, and fail commands if their connection closes before that. So this waits until each client
+// has been redirected or has left, and has had time to fetch the new slot map.
+void AwaitRedirects(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
-  deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
-  while (parts.registry.count() != 0 && parts.clock->MonotonicNs() < deadline_ns) {
-    const uint64_t received = parts.stats.SinceStart(request::Counter::kInputBytes);
-    runtime::Pause(kQuietPeriod);
-    if (parts.stats.SinceStart(request::Counter::kInputBytes) == received) break;
-  }
+  raft::Node& node = parts.engine->node();
+  // Half of the time is left for the requests that are running.
+  const int64_t wait_ns = std::min(kRedirectNsMax, (deadline_ns - parts.clock->MonotonicNs()) / 2);
+  const auto done = [&] {
+    if (node.is_leader() || !parts.client_gate.serves()) return true;  // There is no target.
+    bool uninformed = false;
+    parts.registry.ForEach([&](const connection::ClientRecord& client) {
+      uninformed |= client.Has(connection::ClientRecord::kNeedsRedirect) && !client.subscribed();
+    });
+    return !uninformed &&
+           node.runtime().NowNs() - parts.path.admission.redirected_ns() > kSlotMapRefreshNs;
+  };
+  runtime::System().After(wait_ns * 1ns).Poll(done, {kStopPollMs * 1ms, kStopPollMs * 1ms});
   // Step down again, because the balancer may have made this node the leader meanwhile.
-  parts.engine->node().handover().StepDown(parts.options.step_down_timeout_ms);
+  node.handover().StepDown(parts.options.step_down_timeout_ms);
 }
 
 // A password that a command has set, or that has come with a backup, is in no configuration.
@@ -237,6 +243,12 @@ void Server::StepDown() {
   (void)parts_.engine->node().StopLeasing();
   const int64_t clients_ms = std::max<int64_t>(0, shutdown_timeout_ms_ - kClosingMs);
   stop_deadline_ns_ = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
+  // A client may have this node in its slot map without having sent it a key yet.
+  if (parts_.engine->node().is_leader()) {
+    parts_.registry.ForEach([](connection::ClientRecord& client) {
+      client.SetFlag(connection::ClientRecord::kNeedsRedirect, true);
+    });
+  }
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
 }
 
@@ -244,9 +256,14 @@ void Server::Stop() {
   if (std::exchange(stopped_, true)) return;
   StepDown();
   const int64_t deadline_ns = stop_deadline_ns_.value_or(0);
-  AwaitQuiet(parts_, deadline_ns);
-  parts_.dispatcher.Drain();
+  AwaitRedirects(parts_, deadline_ns);
+  // The ports close first, so that a load balancer sends reconnecting clients to another node.
   parts_.acceptor.Close();
+  parts_.dispatcher.Drain();
+  const int64_t now_ms = parts_.clock->MonotonicNs() / kNsPerMs;
+  parts_.loops.ForEachLoop([now_ms](net::Loop& loop) {  // This tick closes the idle connections.
+    loop.PostFunction([&loop, now_ms] { request::LoopState::Of(loop).Tick(now_ms); });
+  });
   runtime::Runtime& runtime = parts_.engine->node().runtime();
   runtime.Stop(runtime::Phase::kBeforeDrain);
   runtime::System().After((deadline_ns - parts_.clock->MonotonicNs()) * 1ns).Poll([this] {

@@ -68,6 +68,9 @@ class ClientRecord {
     // The session closes the connection after the replies in progress, so that the client reads
     // this node's role again.
     kRoleOutdated = 1u << 19,
+    kServed = 1u << 20,  // The client has got a reply while this node was serving.
+    // In cluster mode, the client may take this node for its shard's leader.
+    kNeedsRedirect = 1u << 21,
   };
 
   ClientRecord(uint64_t id, ClientEndpoint endpoint);

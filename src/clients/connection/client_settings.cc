@@ -95,7 +95,9 @@ config::Rows ClientRows(ClientOptions& o) {
       Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
            "How to answer a client if this node cannot determine whether its write took effect. "
            "close: "
-           "the connection is closed, as if Redis had crashed; error: the reply is -UNKNOWN."),
+           "the connection is closed, as if Redis had crashed; error: the reply is -UNKNOWN, and a "
+           "node "
+           "that cannot serve answers -LOADING instead of closing its connections."),
       Enum(
           "raft.read-consistency", &o.reads.level, "linearizable", "linearizable|bounded|any",
           kMutable,

@@ -30,7 +30,7 @@ config::Rows NodeRows(NodeOptions& o) {
       Int("raft.clock-drift-percent", &o.core.clock_drift_percent, "10", 0, 50, 0,
           "Maximum percentage by which the clock of this node may run too fast or too slow."),
       Int("raft.leader-wait-ms", &o.leader_wait_ms, kFromField, 0, 600000, 0,
-          "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
+          "Milliseconds that requests wait for a leader before they fail. A write "
           "whose leader was lost waits twice as long for its outcome."),
       Enum("raft.fail-fast", &o.fail_fast, kFromField, "auto|yes|no", 0,
            "Whether requests are refused at once when a node has had no leader for "

@@ -363,7 +363,7 @@ class Freshness {
 struct Submission {
   int64_t since_ns = 0;
   bool timed = false;    // The response time of the pass is measured.
-  bool refused = false;  // The workers' circuit is open, so requests on the keyspace get -TRYAGAIN.
+  bool refused = false;  // The workers' circuit is open, so requests on the keyspace ask it again.
   bool delayed = false;  // The pass has found the workers' queue full.
 };
 
@@ -615,7 +615,7 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
     return !session_.closed() && !session_.input_ended() && !session_.record->killed();
   }
   // A client that has waited for its key or its upload keeps its place.
-  bool sheddable() const final {
+  bool sheddable() const override {
     return !wait.waited() && large_args == nullptr && pass.log.removals.empty();
   }
   int64_t cost_ns() const final {

@@ -17,6 +17,7 @@
 #include "engine/command_kind.h"
 #include "engine/errors.h"
 #include "keyspace/event_rules.h"
+#include "net/resp/reply_check.h"
 #include "request/batch/session_state.h"
 
 namespace kiwi::request {
@@ -28,6 +29,8 @@ using commands::Special;
 using Wait = Placement::Wait;
 
 namespace {
+
+constexpr runtime::Duration kHoldPause = 100ms;
 
 // Returns true if the request will use the keyspace. An EXEC that cannot run counts as not using
 // it, so that it gets its usual error, such as EXECABORT.
@@ -139,11 +142,62 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   if (IsKnownToWrite(session, request)) {
     if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
   }
-  // Refuse the request if the circuit breaker said so. A request that has been blocked is exempt,
-  // because `refused` was set before its wait and may be hours old.
-  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request))
-    return batch.Reject(breaker_->Refuse(Circuit::kWorkers, batch.priority()));
+  // The workers' circuit has kept the batch out of their queue. A request that has been blocked is
+  // exempt, because `refused` was set before its wait and may be hours old.
+  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
+    return breaker_->Admit(Circuit::kWorkers, batch.priority(), batch.watched)
+               ? Step::kMoveToWorker
+               : AtOpenCircuit(batch, Circuit::kWorkers);
+  }
   return std::nullopt;
+}
+
+// A held request asks the circuit again, so it can become a probe. It is in no queue meanwhile, so
+// it has no effect if its client leaves.
+Step Admission::AtOpenCircuit(Batch& batch, Circuit circuit) const {
+  // A node that cannot even read sends its clients away, instead of making them wait or retry here.
+  if (const std::string error = gate_->PingError(); circuit == Circuit::kLog && !error.empty())
+    return batch.RejectVerbatim(error);
+  if (WaitsAtOpenCircuit(batch.session(), batch.requests[batch.pass.next])) {
+    runtime::Runtime& runtime = node_->runtime();
+    if (*runtime.stopping())
+      return batch.RejectVerbatim(engine::ProposalErrorText(raft::ProposalError::kShutdown));
+    if (batch.WantsRetry())
+      return batch.AwaitAfterReplies([&runtime] { return Event{{}, runtime.After(kHoldPause)}; });
+    batch.session().CloseAfterReply();
+  }
+  return batch.Reject(breaker_->Refuse(circuit, batch.priority()));
+}
+
+// Redis never refuses PUBLISH, so programs such as Socket.IO do not handle its errors.
+bool Admission::WaitsAtOpenCircuit(const SessionState& session, const Request& request) const {
+  return (request.command != nullptr && request.command->Is(Special::kPublish)) ||
+         queue_users_->Contains(session.user().name);
+}
+
+// Only the circuit of the highest priority counts. While a lower one is open, an operator may need
+// such a change to end the overload.
+std::string Admission::ChangeError() const {
+  constexpr scheduler::Priority kHigh = scheduler::Priority::kHigh;
+  const BreakerStatus status = breaker_->Status(node_->runtime().NowNs());
+  const bool open = status.levels[static_cast<size_t>(kHigh)].states[Circuit::kLog] ==
+                    scheduler::BreakerState::kOpen;
+  return open ? breaker_->Refuse(Circuit::kLog, kHigh) : "";
+}
+
+bool Admission::ClosesInstead(const Batch& batch, const Request& request,
+                              std::string_view error) const {
+  if (request.command == nullptr || resp::ErrorCode(error) != "LOADING") return false;
+  const Command& command = *request.command;
+  if (command.Is(Special::kSubscribe) || command.Is(Special::kPublish)) return true;
+  // These clients have asked for errors, or can still read here. Operators need the reason.
+  const SessionState& session = batch.session();
+  if (session.reports_unknown() || session.import_id() != 0 || node_->driver().fails_fast() ||
+      session.consistency().level != commands::ReadLevel::kLinearizable ||
+      command.Is(commands::kAdmin))
+    return false;
+  return (engine::IsOnKeyspace(command) || command.Is(commands::kScript)) &&
+         (session.record->Has(connection::ClientRecord::kServed) || batch.wait.waited());
 }
 
 // Applies the redirects of cluster mode. During an election or just after a restart, the request
@@ -157,10 +211,23 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
   const bool waits =
       placement.wait == Wait::kLeader || (placement.wait == Wait::kCatchUp && !freshness.proven());
   if (waits && !freshness.refused()) return Step::kAwaitRead;
+  if (engine::IsOnKeyspace(command) || !placement.error.empty())
+    NotePlacement(*batch.session().record, placement);
   if (!placement.error.empty()) return batch.RejectVerbatim(placement.error);
   if (placement.wait == Wait::kHandover) return AwaitSlots(batch);
   request.on_replica = placement.on_replica;
   return std::nullopt;
+}
+
+// Tracks which clients take this node for the leader, so that a planned stop can wait for them.
+void Admission::NotePlacement(connection::ClientRecord& client, const Placement& placement) {
+  constexpr auto kFlag = connection::ClientRecord::kNeedsRedirect;
+  if (placement.error.empty()) {
+    if (!client.Has(kFlag) && node_->is_leader()) client.SetFlag(kFlag, true);
+  } else if (resp::ErrorCode(placement.error) == "MOVED" && !node_->is_leader()) {
+    redirected_ns_.store(node_->runtime().NowNs(), std::memory_order_relaxed);
+    client.SetFlag(kFlag, false);
+  }
 }
 
 // Returns true if the slot map may be outdated, because the node has never caught up since it

@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "commands/core/command.h"
@@ -16,6 +17,7 @@
 #include "request/memory/maxmemory.h"
 #include "request/stages/authorizer.h"
 #include "request/stages/command_recorder.h"
+#include "request/stages/queue_users.h"
 #include "request/stages/redirect.h"
 
 namespace kiwi::request {
@@ -45,7 +47,7 @@ class Admission {
   // The collaborators must outlive every call. `redirect` is null unless cluster-enabled is set.
   Admission(raft::Node* node, Authorizer* authorizer, const engine::ClientGate* gate,
             const keyspace::Keyspace* keyspace, const Redirect* redirect, Breaker* breaker,
-            MemoryLimiter* memory, CommandRecorder* recorder)
+            const QueueUsers* queue_users, MemoryLimiter* memory, CommandRecorder* recorder)
       : node_(node),
         authorizer_(authorizer),
         gate_(gate),
@@ -53,6 +55,7 @@ class Admission {
         slots_(keyspace->slots()),
         redirect_(redirect),
         breaker_(breaker),
+        queue_users_(queue_users),
         memory_(memory),
         recorder_(recorder) {}
 
@@ -90,8 +93,19 @@ class Admission {
     if (breaker_->all_closed() || batch.has_pending_writes() || batch.next_has_blocked() ||
         breaker_->Admit(Circuit::kLog, batch.priority(), batch.watched))
       return std::nullopt;
-    return batch.Reject(breaker_->Refuse(Circuit::kLog, batch.priority()));
+    return AtOpenCircuit(batch, Circuit::kLog);
   }
+  // Refuses the batch's next request, which the circuit has not let through, or holds it for a
+  // moment if WaitsAtOpenCircuit says so.
+  Step AtOpenCircuit(Batch& batch, Circuit circuit) const;
+  // Returns true if the program that has sent the request would exit at -TRYAGAIN.
+  bool WaitsAtOpenCircuit(const SessionState& session, const Request& request) const;
+  // Returns the error for a client's change of users, settings or indexes while the log makes no
+  // progress, or an empty string.
+  std::string ChangeError() const;
+  // Returns true if the connection must close without a reply instead of getting `error`, because
+  // Redis would not answer -LOADING there (docs/decisions/090-conditions.md).
+  bool ClosesInstead(const Batch& batch, const Request& request, std::string_view error) const;
   // Lets the first write of a pass wait for a moment, if the throttle delays one of its keys. A
   // blocking command is exempt.
   std::optional<Step> Throttle(Batch& batch, const Request& request) const {
@@ -131,6 +145,8 @@ class Admission {
     on ? no_writes_.fetch_or(why) : no_writes_.fetch_and(static_cast<uint8_t>(~why));
   }
   bool refuses_writes(NoWrites why) const { return (no_writes_.load() & why) != 0; }
+  // Returns the monotonic time of the latest -MOVED, or 0.
+  int64_t redirected_ns() const { return redirected_ns_.load(std::memory_order_relaxed); }
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
@@ -140,6 +156,7 @@ class Admission {
   std::optional<Step> ConfirmDenial(Batch& batch, Request& request);
   std::optional<Step> Throttle(Batch& batch, const Request& request, WriteThrottle& throttle) const;
   std::optional<Step> Place(Batch& batch, Request& request);
+  void NotePlacement(connection::ClientRecord& client, const Placement& placement);
   bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch);
   bool IsFreshEnough(Batch& batch, const Request& request) const;
@@ -155,9 +172,11 @@ class Admission {
   const keyspace::SlotStates& slots_;
   const Redirect* const redirect_;
   Breaker* const breaker_;
+  const QueueUsers* const queue_users_;
   MemoryLimiter* const memory_;
   CommandRecorder* const recorder_;
   std::atomic<uint8_t> no_writes_{0};
+  std::atomic<int64_t> redirected_ns_{0};
   std::atomic<WriteThrottle*> throttle_{nullptr};
 };
 

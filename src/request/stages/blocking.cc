@@ -77,7 +77,6 @@ BlockedClients::BlockedClients(keyspace::Keyspace* keyspace, runtime::Runtime* r
 // --- waiting ---
 
 void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
-  used_.store(true, std::memory_order_relaxed);
   const Request& request = batch.requests[batch.pass.next];
   const commands::Args args = batch.ArgsOf(request);
   const commands::Blocking& blocking = *request.command->spec->blocking;
@@ -461,7 +460,6 @@ Batch* BlockedClients::Serve(BlockedQueue& queue, uint64_t client_id) {
 
 void BlockedClients::OnPop(const BlockingCall& call, const raft::Waiter& waiter, Batch* batch,
                            bool found_nothing) {
-  used_.store(true, std::memory_order_relaxed);
   MutexLock lock(mu_);
   if (queues_.empty() && !found_nothing) return;
   if (batch != nullptr && batch->wait.queue_ != nullptr) Wake(Land(*batch));
@@ -659,6 +657,7 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   if (batch.pass.next != batch.pass.begin || batch.has_pending_writes() ||
       !batch.outcome.replies.empty())
     return Step::kEndPass;
+  queue_users_->Note(session.user().name);
   if (!batch.next_blocks()) {
     // Workers exit at an error, so an ordinary number of queues is never refused.
     if (args.size() > kMaxKeysAtOnce && !session.ReserveFor(*request.command, args))

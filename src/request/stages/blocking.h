@@ -28,6 +28,7 @@
 #include "request/batch/batch.h"
 #include "request/batch/dispatcher.h"
 #include "request/stages/command_recorder.h"
+#include "request/stages/queue_users.h"
 #include "request/stages/read_path.h"
 
 namespace kiwi::request {
@@ -108,9 +109,6 @@ class BlockedClients final : public keyspace::ChangeListener {
   // clients check their keys again.
   void ResumeAfterPause() KIWI_EXCLUDES(mu_);
   bool empty() const { return count_.load(std::memory_order_relaxed) == 0; }
-  // Returns true if a client of this node has ever blocked, or a pop of any node's client has been
-  // applied.
-  bool used() const { return used_.load(std::memory_order_relaxed); }
   struct KeyCounts {
     uint64_t awaited = 0;
     uint64_t needed = 0;  // Keys whose deletion would unblock a client.
@@ -196,7 +194,6 @@ class BlockedClients final : public keyspace::ChangeListener {
   // The size of waiters_, for reading without the lock.
   std::atomic<size_t> count_{0};
   std::atomic<bool> woken_{false};
-  std::atomic<bool> used_{false};
 
   Mutex mu_;
   // The wait queues, by database and key.
@@ -218,13 +215,15 @@ class BlockingController {
  public:
   // The collaborators must outlive every call.
   BlockingController(keyspace::Keyspace* keyspace, BlockedClients* blocked, raft::Node* node,
-                     const Dispatcher* dispatcher, ReadPath* reads, CommandRecorder* recorder)
+                     const Dispatcher* dispatcher, ReadPath* reads, CommandRecorder* recorder,
+                     QueueUsers* queue_users)
       : keyspace_(keyspace),
         blocked_(blocked),
         node_(node),
         dispatcher_(dispatcher),
         reads_(reads),
-        recorder_(recorder) {}
+        recorder_(recorder),
+        queue_users_(queue_users) {}
 
   // Makes a command such as BLPOP wait for its keys, and WAIT for other nodes. Returns nullopt if
   // the command can run now. Step::kBlocked transfers ownership of `batch`.
@@ -253,6 +252,7 @@ class BlockingController {
   const Dispatcher* const dispatcher_;
   ReadPath* const reads_;
   CommandRecorder* const recorder_;
+  QueueUsers* const queue_users_;
 };
 
 }  // namespace kiwi::request

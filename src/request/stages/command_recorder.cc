@@ -222,6 +222,12 @@ void CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string
   AnswerRejected(batch, request, error);
 }
 
+void CommandRecorder::RejectByClosing(Batch& batch, Request& request, std::string_view error) {
+  request.suppression_decided = request.suppressed = true;
+  RejectVerbatim(batch, request, error);
+  batch.session().CloseAfterReply();
+}
+
 // Unknown commands are not audited, because the name may be anything, even a password.
 void CommandRecorder::AuditRejected(const Batch& batch, const Request& request,
                                     std::string_view error) const {

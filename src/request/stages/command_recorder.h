@@ -115,6 +115,8 @@ class CommandRecorder {
   // These answer a request with an error, and report it. See the methods of Batch with these names.
   void Reject(Batch& batch, Request& request, std::string_view error);
   void RejectVerbatim(Batch& batch, Request& request, std::string_view error);
+  // Reports the error like RejectVerbatim, but closes the connection instead of sending it.
+  void RejectByClosing(Batch& batch, Request& request, std::string_view error);
   // Reports an ACL denial; the caller must then reject the call. `sent` is the command that the
   // client has just sent: either the denied command itself, or the EXEC of its transaction.
   void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,

@@ -20,7 +20,7 @@ from testing.ctl import succeeded
 from testing.leases import Renewer
 from testing.processes import SPAWN
 from testing.resp import as_dict
-from testing.server import FAULTS
+from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.shards import Shards, key_slot, shard_status
 from testing.wait import join_all, wait_until
 
@@ -57,6 +57,9 @@ class Run:
         if leases:
             args |= LEASES
         self.cluster = cluster or Cluster(args | (options or {}), nodes, metrics=True)
+        if not cluster:  # These nodes name the requests that had no effect, where the others close the connection.
+            for node in self.cluster.servers[::2]:
+                node.args |= REPORT_UNKNOWN
         self.ports = SPAWN.Array("i", MOST_NODES)
         skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {

@@ -238,8 +238,9 @@ def test_a_node_without_its_cluster_disconnects_clients(start_cluster):
     for listener in (subscriber, cache):
         with pytest.raises(ConnectionError):
             listener.read()
+    wait_until("the node knows no leader", lambda: plain.command("PING") != "PONG")
     for request in (("GET", "a"), ("SET", "a", 1), ("BRPOP", "jobs", 0)):
-        assert error_of(plain.command(*request)).startswith("LOADING")
+        assert error_of(node.command(*request)).startswith("LOADING")
     wait_until("INFO shows the outage", lambda: info(plain, "replication").get("master_link_status") == "down")
 
 

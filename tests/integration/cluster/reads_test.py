@@ -180,7 +180,9 @@ def test_isolated_followers_answer_reads_by_level(cluster):
         assert anyhow.pipeline([("MULTI",), ("GET", "news"), ("EXEC",)])[-1] == [b"old"], "in MULTI"
         replies = bounded.pipeline([("CLIENT", "CONSISTENCY", "BOUNDED", 86400000), ("GET", "news")])
         assert replies == ["OK", b"old"], "with a wider bound"
-        reply = strict.command("GET", "news")
+        with pytest.raises(ConnectionError):
+            strict.command("GET", "news")
+        reply = node.command("GET", "news")
         assert isinstance(reply, RespError) and reply.startswith("LOADING"), reply
         reply = anyhow.command("SET", "news", "mine")
         assert isinstance(reply, RespError), f"a write on a cut-off node: {reply}"

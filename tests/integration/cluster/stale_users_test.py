@@ -231,8 +231,8 @@ def test_a_client_that_logged_in_during_a_partition_cannot_subscribe(start_clust
             ok(operator.command("FAULT.INJECT", "partition", "from", other.id, "to", follower.id))
     wait_until("the password is set", lambda: other_than(cluster, follower).command(
         "CONFIG", "SET", "requirepass", "pw") in ("OK", RespError("NOAUTH Authentication required.")))
-    subscriber = follower.client()
-    assert "LOADING" in str(subscriber.command("SUBSCRIBE", "news"))
+    with pytest.raises(ConnectionError):
+        follower.command("SUBSCRIBE", "news")
 
 
 def other_than(cluster, server):
@@ -253,10 +253,12 @@ def test_a_restarted_member_serves_only_operators_without_a_majority(start_clust
     assert as_dict(operator.command("RAFT.STATUS"))["term"] > 0
     ok(operator.command("DEBUG", "DIGEST"))
     ok(operator.command("CLIENT", "CONSISTENCY", "ANY"))
-    for command in [("GET", "serving"), ("SUBSCRIBE", "news"), ("MONITOR",), ("SYNC",), ("CONFIG", "GET", "dir"),
+    for command in [("GET", "serving"), ("MONITOR",), ("SYNC",), ("CONFIG", "GET", "dir"),
                     ("RAFT.FETCH_BACKUP", 0), ("CLIENT", "TRACKING", "ON", "BCAST"), ("FUNCTION", "DUMP"),
                     ("EVAL", "return 1", 0)]:
         assert error_of(operator.command(*command)).startswith("LOADING"), command
+    with pytest.raises(ConnectionError), login(member, "pw") as subscriber:
+        subscriber.command("SUBSCRIBE", "news")
 
     other_than(cluster, member).start(wait=False)
     wait_until("the login is confirmed", lambda: operator.command("GET", "serving") == b"3")

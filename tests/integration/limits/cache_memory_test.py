@@ -15,10 +15,11 @@ import pytest
 from testing.cgroups import memory_cgroups
 from testing.cluster import Cluster
 from testing.resp import RespError, encode, info, ok, unanswered
-from testing.server import Server
+from testing.server import REPORT_UNKNOWN, Server
 from testing.wait import join_all, wait_until
 
 MB = 1 << 20
+CACHE = {"storage.backend": "memory", **REPORT_UNKNOWN}  # A node without a leader then keeps its connections.
 ORDINARY_BYTES = 1000
 KEY_OVERHEAD_BYTES = 60  # An estimate, which only sizes the load.
 WRITERS = 4
@@ -135,7 +136,7 @@ class Cache:
 @pytest.fixture
 def cache(limit, nodes, chance):
     with memory_cgroups(nodes, limit) as groups, contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(contextlib.closing(Cluster({"storage.backend": "memory"}, nodes)))
+        cluster = stack.enter_context(contextlib.closing(Cluster(CACHE, nodes)))
         for node, group in zip(cluster.servers, groups):
             node.launcher = group.launcher()
             stack.enter_context(report_peak(node, group, limit))
@@ -166,7 +167,7 @@ def test_burst_of_writers(cache, through):
 
 
 def test_a_rolling_restart_lowers_the_limit(limit, chance):
-    with memory_cgroups(3, 2 * limit) as groups, contextlib.closing(Cluster({"storage.backend": "memory"})) as cluster:
+    with memory_cgroups(3, 2 * limit) as groups, contextlib.closing(Cluster(CACHE)) as cluster:
         for node, group in zip(cluster.servers, groups):
             node.launcher = group.launcher()
         cache = Cache(cluster.start(), chance)

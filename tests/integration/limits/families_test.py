@@ -16,7 +16,7 @@ from limits.families import COPY, FAMILIES, MB, MEMBERS, Data, Form, call
 from testing.cgroups import memory_cgroups
 from testing.cluster import STEADY, Cluster
 from testing.resp import RespError, info, ok
-from testing.server import ServerFailure
+from testing.server import REPORT_UNKNOWN, ServerFailure
 from testing.suites import by_depth
 from testing.wait import wait_until
 
@@ -216,6 +216,7 @@ def test_a_node_survives(family, options, nodes, share, chance):
     items = list(FAMILIES[family](lambda size: size))
     data = [item for item in items if isinstance(item, Data)]
     modes = MODES if options else by_depth(MODES[:-1], MODES)  # The many clients take most of the time.
+    options = options | REPORT_UNKNOWN  # A node without a leader then keeps its connections.
     with memory_cgroups(nodes, LIMIT_BYTES) as groups, contextlib.closing(Cluster(options, nodes)) as cluster:
         for server, group in zip(cluster.servers, groups):
             server.launcher = group.launcher()

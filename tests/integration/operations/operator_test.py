@@ -168,7 +168,8 @@ def test_a_node_that_cannot_write_answers_reads(cluster):
     reply = follower.ask("GET", "a")
     assert isinstance(reply, RespError) and "lags too far behind" in reply, reply
     assert follower.ask("SET", "a", "2").startswith("MISCONF")
-    # EXEC ends its transaction, whatever its reply.
+    # EXEC ends its transaction, whatever its reply. The connection must be newer than the fault, or it would close.
+    wait_until("PING fails", lambda: not follower.answers())
     with follower.client(timeout=15) as client:
         assert client.command("MULTI") == "OK"
         assert client.command("SET", "a", "2").startswith("MISCONF")

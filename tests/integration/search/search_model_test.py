@@ -12,14 +12,14 @@ import pytest
 from search_model import FIELDS, METRICS, Aggregation, Index, Query, Stored, hash_words, random_document, random_value
 from testing.cluster import STEADY, Cluster
 from testing.resp import RespError, ok
-from testing.server import FAULTS
+from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.shards import ENDED, Shards, key_slot, migrate_command, migrations
 from testing.suites import by_depth
 from testing.wait import wait_until
 
 GROUPS = 12  # The keys of a group share a slot, so that one command or transaction may use several of them.
 PREFIXES = ("hash:", "json:", "both:", "none:")
-OPTIONS = STEADY | {**FAULTS, "maxmemory-policy": "volatile-random"}
+OPTIONS = STEADY | {**FAULTS, **REPORT_UNKNOWN, "maxmemory-policy": "volatile-random"}
 REFUSALS = ("LOADING", "TRYAGAIN", "CLUSTERDOWN")  # A command with such an error had no effect.
 STEPS_BETWEEN_EVENTS = 15
 SCRIPT = "for i = 1, #KEYS do redis.pcall('HSET', KEYS[i], 'code', ARGV[1]) end"

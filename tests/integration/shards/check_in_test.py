@@ -473,7 +473,11 @@ def test_deleted_user_gets_nothing_from_a_shard_that_needs_recovery(start_shards
     for command in (("SUBSCRIBE", "news"), ("PUBLISH", "news", "x"), ("ACL", "LIST"), ("CONFIG", "GET", "*")):
         with two.client() as client:
             ok(client.command("AUTH", "leaver", "secret"))
-            assert error_of(client.command(*command)).startswith("LOADING needs-recovery")
+            if command[1] == "news":
+                with pytest.raises(ConnectionError):
+                    client.command(*command)
+            else:
+                assert error_of(client.command(*command)).startswith("LOADING needs-recovery")
 
 
 @pytest.mark.slow
