@@ -42,12 +42,13 @@ void Hunt(size_t mutant, uint64_t seeds, int pipe) {
   };
   kiwi::sim::active_mutant = mutant;
   for (const std::string& scenario : kiwi::raft::Scenarios()) {
-    const std::string failure = kiwi::raft::RunScenario(scenario);
-    if (failure.empty()) continue;
     Copy(kiwi::raft::ScenarioName(scenario), &verdict.scenario);
+    Copy("the process ended", &verdict.told);
+    tell();  // in case the scenario crashes
+    const std::string failure = kiwi::raft::RunScenario(scenario);
     Copy(failure, &verdict.told);
-    tell();
-    break;
+    if (!failure.empty()) break;
+    verdict.scenario[0] = 0;
   }
   for (verdict.seed = 1; verdict.seed <= seeds; ++verdict.seed) {
     Copy("the process ended", &verdict.violated);
