@@ -1,6 +1,7 @@
 #include "cluster/recovery/plan.h"
 
 #include <algorithm>
+#include <iterator>
 #include <set>
 #include <tuple>
 #include <utility>
@@ -47,6 +48,19 @@ std::vector<std::string> ReadCommonUsersFile(identity::Nodes& nodes, const Clust
     }
   }
   return files.size() == 1 ? *files.begin() : std::vector<std::string>();
+}
+
+// Returns the shards that a power cut has stopped until shard 1 has a leader again. Their state
+// cannot change before that, so shard 1 recovers without waiting for them.
+std::vector<shards::ShardId> ListStoppedShards(identity::Nodes& nodes,
+                                               const ClusterSurvey& cluster) {
+  std::vector<shards::ShardId> stopped;
+  for (const auto& [id, group] : cluster.groups) {
+    if (identity::MayRecoverAutomatically(group.nodes) ||
+        identity::AwaitsFirstShard(nodes, group.nodes, group.known.generation))
+      stopped.push_back(id);
+  }
+  return stopped;
 }
 
 Status CheckSlots(const identity::RecoveryRequest& request, const SlotFacts& agreed,
@@ -110,7 +124,7 @@ Result<std::vector<std::vector<std::string>>> PlanFirstCommands(identity::Nodes&
 
 Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t index,
                      identity::RecoveryPlan& plan) {
-  const std::optional<JobContext> context = Decode<JobContext>(job.context);
+  std::optional<JobContext> context = Decode<JobContext>(job.context);
   if (!context || context->slots.size() != job.parts.size())
     return {StatusCode::kFailedPrecondition, "the job is malformed"};
   const identity::RecoveryRequest& request = job.parts[index].request;
@@ -124,6 +138,9 @@ Status PrepareRecord(identity::Nodes& nodes, const identity::Job& job, size_t in
   for (const identity::JobPart& part : job.parts) contacts.push_back(part.nodes.front());
   KIWI_ASSIGN_OR_RETURN(const ClusterSurvey cluster,
                         SurveyCluster(nodes, contacts, context->files, context->newcomers_shard));
+  // The power may have failed in further shards since the plan was made.
+  if (identity::IsPowerCutJob(job) && plan.record.membership.shard == shards::kFirstShard)
+    std::ranges::copy(ListStoppedShards(nodes, cluster), std::back_inserter(context->lost));
   KIWI_ASSIGN_OR_RETURN(const ShardStart start,
                         PlanStart(nodes, cluster, *context, request.source, plan));
   KIWI_RETURN_IF_ERROR(CheckSlots(request, context->slots[index], start.slots));
@@ -169,14 +186,16 @@ Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::N
     return needs_operator;
   KIWI_ASSIGN_OR_RETURN(const ClusterSurvey cluster,
                         SurveyCluster(nodes, context.contacts, {}, shards::kNoShard));
+  std::vector<shards::ShardId> recovered;
   for (const auto& [id, group] : cluster.groups) {
     if ((id == own || own == shards::kFirstShard) && identity::MayRecoverAutomatically(group.nodes))
-      context.lost.push_back(id);
+      recovered.push_back(id);
   }
-  if (std::ranges::count(context.lost, own) == 0) return needs_operator;
+  if (std::ranges::count(recovered, own) == 0) return needs_operator;
+  context.lost = own == shards::kFirstShard ? ListStoppedShards(nodes, cluster) : recovered;
 
   identity::Job job = {.title = "the automatic recovery after a power cut", .automatic = true};
-  for (const shards::ShardId id : context.lost) {
+  for (const shards::ShardId id : recovered) {
     const Group& group = cluster.groups.at(id);
     // Without a time, the new generation only just outranks the old one. So it cannot fence a
     // generation that an operator has started elsewhere while these machines were down.

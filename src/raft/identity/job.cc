@@ -46,10 +46,15 @@ Status FenceLaterParts(Nodes& nodes, const Job& job) {
   return {};
 }
 
-Status AwaitFirstPart(Nodes& nodes, const JobPart& first) {
-  KIWI_ASSIGN_OR_RETURN(const std::vector<Surveyed> surveyed, SurveyPart(nodes, first));
+// After a power cut, a later generation of the first shard will do, because that shard recovers
+// again if the power fails again (AwaitsFirstShard).
+Status AwaitFirstPart(Nodes& nodes, const Job& job) {
+  const JobPart& first = job.parts.front();
+  KIWI_ASSIGN_OR_RETURN(const std::vector<Surveyed> surveyed,
+                        IsPowerCutJob(job) ? Survey(nodes, first.nodes) : SurveyPart(nodes, first));
   const auto leads = [&first](const Surveyed& node) {
-    return node.view && HasBegun(first, *node.view) && IsInService(*node.view) &&
+    return node.view && SameShard(node.view->membership, first.fence.successor) &&
+           node.view->membership.generation >= first.generation() && IsInService(*node.view) &&
            node.view->leader == node.view->self.id;
   };
   if (std::ranges::any_of(surveyed, leads)) return {};
@@ -208,14 +213,13 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
                           [&](const auto& n) { return n.view && HasBegun(part, *n.view); }))
     return {};
   KIWI_RETURN_IF_ERROR(RequireAnswers(surveyed));
-  KIWI_RETURN_IF_ERROR(index == 0 ? FenceLaterParts(nodes, job)
-                                  : AwaitFirstPart(nodes, job.parts.front()));
+  KIWI_RETURN_IF_ERROR(index == 0 ? FenceLaterParts(nodes, job) : AwaitFirstPart(nodes, job));
   const RecoveryPlan agreed = {.ended = part.fence.ended,
                                .record = {.membership = part.fence.successor},
                                .initial_members = std::move(surveyed),
                                .lost_with = part.lost_with};
   const auto check_and_prepare = [&](RecoveryPlan& frozen) -> Status {
-    if (job.automatic && !IsHealingJob(job)) KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
+    if (IsPowerCutJob(job)) KIWI_RETURN_IF_ERROR(CheckOnlyUnsyncedLost(frozen));
     return prepare(frozen);
   };
   KIWI_ASSIGN_OR_RETURN(const RecoveryPlan plan,
@@ -240,6 +244,24 @@ bool MayRecoverAutomatically(std::span<const Surveyed> nodes) {
     crashed = crashed || view.lost_unsynced;
   }
   return crashed && !CanContinue(nodes, {}) && VotersAreIntact(nodes);
+}
+
+bool AwaitsFirstShard(Nodes& nodes, std::span<const Surveyed> surveyed, uint64_t listed) {
+  const auto may_change = [](const Surveyed& node) {
+    return node.view && !node.view->uninitialized() && !node.view->fenced();
+  };
+  if (std::ranges::any_of(surveyed, may_change) || !VotersAreIntact(surveyed)) return false;
+  return std::ranges::any_of(surveyed, [&](const Surveyed& node) {
+    // If the directory lists a later generation, these disks are an older copy.
+    if (!node.view || node.view->membership.generation < listed) return false;
+    const Result<JobStatus> status = nodes.Ask(node.address, kReadJob);
+    if (!status.ok() || !status->job || status->blocked || !IsPowerCutJob(*status->job))
+      return false;
+    return std::ranges::any_of(status->job->parts, [&node](const JobPart& part) {
+      return part.nodes.front() == AddressOf(node.view->self) &&
+             part.generation() == node.view->fenced_by;
+    });
+  });
 }
 
 bool PlansAutomatically(const NodeView& self) {

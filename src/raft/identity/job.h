@@ -66,6 +66,9 @@ inline bool IsHealingJob(const Job& job) {
   return job.automatic && job.parts.front().request.source == Source::kNothing;
 }
 
+// Returns true if the job recovers shards after a power cut (MayRecoverAutomatically).
+inline bool IsPowerCutJob(const Job& job) { return job.automatic && !IsHealingJob(job); }
+
 struct JobStatus {
   std::optional<Job> job;
   std::string activity;         // The step that the job is at, or the obstacle that it waits for.
@@ -136,6 +139,10 @@ Status AdvancePart(Nodes& nodes, const Job& job, size_t index, const JoinToken* 
 // generation can then serve on, and copies of the disks that run elsewhere cannot fence the
 // original.
 bool MayRecoverAutomatically(std::span<const Surveyed> nodes);
+// Returns true if an automatic recovery has fenced a shard, and can finish it once shard 1 has a
+// leader. Nothing in that shard changes until then, so shard 1 may recover without its leader.
+// `surveyed` is the result of SurveyGroup, and `listed` is the shard's generation in the directory.
+bool AwaitsFirstShard(Nodes& nodes, std::span<const Surveyed> surveyed, uint64_t listed);
 // Returns true if this node plans the automatic recovery of its shard: it is the voter with the
 // lowest id. Also returns true for a member that still awaits its data and so knows no roles; it
 // must look them up in its survey.

@@ -19,6 +19,7 @@ from testing.suites import by_depth
 from testing.wait import wait_until
 
 SLOW_SNAPSHOTS = {"raft.snapshot-bytes-per-second": "256kb"}
+UNSYNCED = {**FAULTS, "raft.fsync": "everysec", "fault.file-layer": "no"}
 
 
 @pytest.fixture
@@ -274,16 +275,20 @@ def test_an_interrupted_restore_ends_with_all_shards_or_none(start_shards, folde
     print(f"{outcomes.count({b'saved'})} of {rounds} restores took effect")
 
 
-@pytest.mark.slow
-def test_all_shards_recover_by_themselves_after_a_power_cut(start_shards):
-    shards = start_shards(2, 3, args={**FAULTS, "raft.fsync": "everysec", "fault.file-layer": "no"})
-    keys = [shards.key_on(0), shards.key_on(1)]
-    spoil(shards, keys)
+def cut_power(shards, boot_id):
     for node in shards.servers:
         node.kill()
     for node in shards.servers:
-        node.args["fault.boot-id"] = "after the power cut"
+        node.args["fault.boot-id"] = boot_id
         node.start(wait=False)
+
+
+@pytest.mark.slow
+def test_all_shards_recover_by_themselves_after_a_power_cut(start_shards):
+    shards = start_shards(2, 3, args=UNSYNCED)
+    keys = [shards.key_on(0), shards.key_on(1)]
+    spoil(shards, keys)
+    cut_power(shards, "after the power cut")
     wait_until("both shards serve", lambda: values(shards, keys) == {b"spoiled"})
     for node in shards.servers:
         wait_condition(node, "recovered-after-power-cut")
@@ -291,9 +296,28 @@ def test_all_shards_recover_by_themselves_after_a_power_cut(start_shards):
 
 
 @pytest.mark.slow
+def test_shards_recover_from_a_second_power_cut_while_one_is_still_fenced(start_shards):
+    shards = start_shards(2, 3, args=UNSYNCED)
+    first, second = shards.clusters
+    keys = [shards.key_on(0), shards.key_on(1)]
+    spoil(shards, keys)
+    cut_power(shards, "after the first power cut")
+    wait_until("shard 1 begins a generation",
+               lambda: any(" shard=1 generation=2 index=" in node.log.read_text() for node in first.servers),
+               pause=0.005)
+    for node in second.servers:
+        node.pause()  # Shard 2 would begin as soon as shard 1 has a leader.
+    first.leader()
+    cut_power(shards, "after the second power cut")
+    wait_until("both shards serve", lambda: values(shards, keys) == {b"spoiled"})
+    wait_until("the jobs are over", lambda: not any(map(holds_job, shards.servers)))
+    assert first.leader().status()["generation"] == 3
+
+
+@pytest.mark.slow
 def test_disks_of_an_ended_generation_do_not_recover_by_themselves(start_shards, tmp_path):
     """A copy of a running node's disk looks as if its machine had crashed."""
-    shards = start_shards(1, 1, args={**FAULTS, "raft.fsync": "everysec", "fault.file-layer": "no"})
+    shards = start_shards(1, 1, args=UNSYNCED)
     nodes = shards.add_shard(shards.new_cluster(3)).servers
     shards.migrate(0, 1, 8192, 16383)
     for node in nodes:

@@ -56,6 +56,18 @@ bool MayRecover(std::vector<Surveyed> nodes) {
   return MayRecoverAutomatically(nodes);
 }
 
+// Adds the shards that a power cut has stopped until shard 1 has a leader again.
+void AddStoppedShards(const State& state, Link& link, std::vector<shards::ShardId>* lost) {
+  if (Planted(Mutant::kShardsRecoverAlone)) return;
+  for (const raft::Membership& known : ListShards(state, link, {})) {
+    if (known.shard == shards::kFirstShard) continue;
+    const std::vector<Surveyed> nodes = SurveyGroup(link, {}, known);
+    if (MayRecover(nodes) ||
+        (!Planted(Mutant::kFencedShardAwaited) && AwaitsFirstShard(link, nodes, known.generation)))
+      lost->push_back(known.shard);
+  }
+}
+
 }  // namespace
 
 Status Jobs::Accept(int machine, Job job) {
@@ -80,7 +92,10 @@ Status Jobs::PrepareRecord(Link& link, const Job& job, size_t index, RecoveryPla
   const RecoveryRequest& request = job.parts[index].request;
   if (Planted(Mutant::kNoSecondPlan) && plan.record.staged.empty()) plan = context.plans[index];
   if (Planted(Mutant::kAbsentNotNamed)) plan.absent.clear();
-  KIWI_ASSIGN_OR_RETURN(const ShardStart start, PlanStart(state_, link, context, plan));
+  JobContext current = context;
+  if (IsPowerCutJob(job) && plan.record.membership.shard == shards::kFirstShard)
+    AddStoppedShards(state_, link, &current.lost);
+  KIWI_ASSIGN_OR_RETURN(const ShardStart start, PlanStart(state_, link, current, plan));
   const SlotFacts& agreed = context.slots[index];
   const SlotFacts& now = start.slots;
   const bool from_file = request.source == Source::kFile;
@@ -154,10 +169,9 @@ Status Jobs::RecoverAfterPowerCut(int machine) {
     if (known.shard == own || own != shards::kFirstShard || Planted(Mutant::kShardsRecoverAlone))
       continue;
     std::vector<Surveyed> nodes = SurveyGroup(link, {}, known);
-    if (!MayRecover(nodes)) continue;
-    groups.emplace_back(known, std::move(nodes));
-    context.lost.push_back(known.shard);
+    if (MayRecover(nodes)) groups.emplace_back(known, std::move(nodes));
   }
+  if (own == shards::kFirstShard) AddStoppedShards(state_, link, &context.lost);
   const uint32_t time_s = Planted(Mutant::kAutomaticByClock) ? ++state_.time_s : 0;
   for (const auto& [known, nodes] : groups) {
     const RecoveryRequest request{.group = known, .time_s = time_s};

@@ -58,6 +58,7 @@
   X(kOldCopyRecoversItself, "shards", "disks of an ended generation recover by themselves")        \
   X(kAutomaticByClock, "files", "an automatic recovery outranks a later one of the operator")      \
   X(kShardsRecoverAlone, "shards", "after a power cut, the shards wait for each other")            \
+  X(kFencedShardAwaited, "shards", "after a second power cut, shard 1 waits for a fenced shard")   \
   X(kCacheIgnoresSilentVoter, "cache", "a cache starts again although a voter is silent")          \
   X(kRestartEmptiesCache, "cache", "a cache is emptied although it has a leader")                  \
   X(kSurvivorKeepsKeys, "cache", "a cache starts again with the keys of a survivor")               \

@@ -337,15 +337,16 @@ void Operator::Act() {
     servers_.CommitRemoval(leader, id);
 }
 
+bool HasJobOfOperator(const Machine& m) { return m.drive.job && !m.drive.job->job.automatic; }
+
 // Returns true if the nodes must get over the action by themselves.
 bool IsGentle(const State& state, const Action& action) {
   constexpr std::array kGentle = {Verb::kCrash,  Verb::kStart,    Verb::kCut,
                                   Verb::kHeal,   Verb::kSnapshot, Verb::kArrive,
                                   Verb::kBackup, Verb::kMove,     Verb::kUsers};
-  const auto has_job = [](const Machine& m) { return m.drive.job != nullptr; };
   if (action.verb == Verb::kPowerCut)
     return static_cast<Loss>(action.b) == Loss::kUnsynced &&
-           std::ranges::none_of(state.machines, has_job);
+           std::ranges::none_of(state.machines, HasJobOfOperator);
   if (action.verb == Verb::kRecover)
     return action.a == kAll && action.c == kNobody &&
            static_cast<Source>(action.b) != Source::kNothing;
@@ -463,7 +464,8 @@ void Finish(State& state, FunctionRef<void(const Action&)> played) {
   for (int commands = 0; state.violation.empty(); ++commands) {
     machine = FindUnserved(state, machine + 1);
     if (machine == kNobody) return CheckSlots(state);
-    state.Require(state.harmed || std::ranges::any_of(state.machines, &Machine::blocked),
+    const auto asks_for_help = [](const Machine& m) { return m.blocked() && HasJobOfOperator(m); };
+    state.Require(state.harmed || std::ranges::any_of(state.machines, asks_for_help),
                   "7: the nodes need an operator, although no disk has lost a synced write");
     state.Require(commands < 3 * state.size(), "7: the advice does not lead to service");
     play({Verb::kAdvice, machine});

@@ -113,6 +113,10 @@ Result<std::string> Servers::Handle(int machine, const Request& request) {
     return NameOfFile(d.log);
   } else if (const auto job = request.As(kStoreJob)) {
     KIWI_RETURN_IF_ERROR(Jobs(state_).Accept(machine, *job));
+  } else if (request.As(kReadJob)) {
+    JobStatus status = {.blocked = state_.machines[machine].blocked()};
+    if (d.job) status.job = d.job->job;
+    return Encode(status);
   } else if (request.As(kWriteStaged)) {
     d.staged = state_.upload;
     return NameOfFile(*d.staged);
