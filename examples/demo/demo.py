@@ -90,7 +90,6 @@ class Demo:
         say("A leader with a hung disk would hand over to another node, so here all three disks hang. Writes would "
             "pile up in the application, but a circuit breaker opens and refuses them at once.")
         node = self.cluster.leader()
-        # The leader's disk hangs last. Otherwise it may hand over to a node whose disk hangs a moment later.
         with self.cluster.fault([*self.cluster.followers(), node], "slow-disk 60000"):
             start = time.monotonic()
             wait_until("the breaker opens", lambda: node.runtime()["breaker_normal"] == "open")

@@ -97,7 +97,7 @@ void Scrubber::UpdateSummary(bool now) {
   next.membership = NewerMembership(node.membership(), summary_.membership);
   const raft::Term term = node.applied_term();
   const raft::LogIndex applied = node.applied_index();
-  const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
+  const raft::LogIndex durable = std::min(applied, node.driver().synced_index());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
   // Do not update the summary while the log may have lost entries, because the ACL users in memory

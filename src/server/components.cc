@@ -49,16 +49,15 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
                                                &engine.applier(), calls, clock);
 }
 
-request::Breaker::Log LogOfBreaker(raft::Node& node, bool in_cluster,
-                                   const request::BlockedClients* blocked) {
-  // Only in a cluster do writes wait for a periodic sync: see LogPersister::Kick.
-  const auto stalled = [&writer = node.log_writer(), in_cluster] {
-    return in_cluster ? writer.stalled() : writer.write_stalled();
-  };
-  return {.has_leader = [&node](int64_t now_ns) { return node.driver().HearsLeader(now_ns); },
-          .stalled = stalled,
-          .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); },
-          .serves_queues = [blocked] { return blocked->used(); }};
+request::Breaker::Log LogOfBreaker(raft::Node& node) {
+  const raft::ProgressWatch& progress = node.progress();
+  return {.has_leader =
+              [&node, &progress](int64_t now_ns) {
+                return node.driver().HearsLeader(now_ns) && !progress.WasPaused(now_ns / kNsPerMs);
+              },
+          .stalled = [&progress] { return progress.writes_stalled() || progress.behind_disk(); },
+          .failed = [&node] { return node.storage_failed(); },
+          .shed = [&node](scheduler::Priority highest) { node.proposer().Shed(highest); }};
 }
 
 }  // namespace
@@ -87,7 +86,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<engine::Eng
       feed(&engine->keyspace(), &client_settings),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      breaker(options.breaker, LogOfBreaker(engine->node(), options.cluster.has_value(), &blocked)),
+      breaker(options.breaker, LogOfBreaker(engine->node())),
       loop_driver(engine.get(), &dispatcher, &backpressure, &breaker, &pubsub, clock),
       loops(Named(options.acceptor.loop, "kiwi-net"),
             [this](net::Loop& loop) { loop_driver.SetUp(loop); }),

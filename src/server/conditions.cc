@@ -25,7 +25,7 @@ using health::kNoEffect;
 using health::Severity;
 
 constexpr health::Kind kTooFewReplicas = {
-    "too-few-replicas", Severity::kUnavailable, health::kUnready,
+    "too-few-replicas", Severity::kUnavailable, health::kUnready | health::kSparesReads,
     "start the missing members, or lower min-replicas-to-write with CONFIG SET"};
 constexpr health::Kind kThreadsStalled = {
     "threads-stalled", Severity::kUnavailable, health::kUnready,

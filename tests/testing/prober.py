@@ -34,7 +34,9 @@ NO_ANSWER = RespError("no answer")
 NO_ACCESS = ("NOAUTH", "WRONGPASS", "NOPERM")
 # These refusals leave a node available, provided that it names the condition.
 EXCUSES = {"maxmemory": "OOM", "read-only": "READONLY", "paused": NO_ANSWER, "maxclients": "ERR max number of clients",
-           "overloaded": "TRYAGAIN the circuit breaker", "migration-stuck": "TRYAGAIN A hash slot"}
+           "overloaded": ("TRYAGAIN the circuit breaker", NO_ANSWER), "migration-stuck": "TRYAGAIN A hash slot"}
+
+SPARE_READS = {"disk-stalled", "disputed", "log-full", "storage-failed", "too-few-replicas", "writes-stalled"}
 
 
 @dataclasses.dataclass
@@ -92,12 +94,15 @@ class NodeProber(threading.Thread):
         self.agreed_at = 0  # When the latest round began after which no disagreement was open.
         self._open = {}  # Disagreements by the name of the report.
         self._ctl_due = 0
+        self.faultless_in = None  # The node's cluster and shard, if its last round has found no fault.
 
     def run(self):
         probed = None
         while not self.prober.stopping.is_set():
             began, process = time.monotonic(), self._running()
             verdicts, evidence = self._round() if process else ({}, "")
+            if not verdicts:
+                self.faultless_in = None
             if process is not probed or process is not self._running():
                 self._open = {}
             probed = process
@@ -152,6 +157,11 @@ class NodeProber(threading.Thread):
         # A full disk leaves a node ready for reads and deletions. A node that does not vote yet holds up a rollout.
         is_full = "disk-full" in names or "tier-failed" in names
         should_be_ready = False if "not-voting" in names else None if is_full else serves
+        # A node that answers reads yields only to a member without a fault.
+        place = (status.get("cluster_id"), status.get("shard"))
+        self.faultless_in = place if should_be_ready and "disk-stalled" not in names else None
+        if reads and names & SPARE_READS and not names & {"not-voting", "shutting-down"}:
+            should_be_ready = None if serves is None else not self.prober.finds_faultless(place)
 
         def has(line):
             return line in info.split() if isinstance(info, bytes) else None
@@ -272,6 +282,10 @@ class Prober:
                 thread.wake.set()
             join_all(self._threads.values())
         return list(self.failures.values())
+
+    def finds_faultless(self, place):
+        """Returns true if a member of this pair of a cluster and a shard serves, and has no fault."""
+        return any(thread.faultless_in == place for thread in self._adopt())
 
     def _watch(self):
         while not self.stopping.wait(ROUND_SECONDS / 2):

@@ -12,6 +12,7 @@ namespace kiwi::health {
 namespace {
 
 constexpr int64_t kLogAfterMs = 1000;
+constexpr int64_t kPassingMsMax = 60'000;
 constexpr int64_t kGapMsMax = 1000;
 constexpr int64_t kSampleMsMax = 500;
 
@@ -45,6 +46,14 @@ const Condition* Conditions::Find(Effect effect) const {
   return FirstOf(active, [effect](const Kind* each) { return (each->effects & effect) != 0; });
 }
 
+bool Conditions::ready() const {
+  const auto unready = [this](const Kind* each) {
+    return (each->effects & kUnready) != 0 &&
+           !(best_available && (each->effects & kSparesReads) != 0);
+  };
+  return FirstOf(active, unready) == nullptr;
+}
+
 std::string_view Conditions::summary() const {
   for (const Severity severity : {Severity::kUnavailable, Severity::kDegraded}) {
     if (Find(severity) != nullptr) return NameOf(severity);
@@ -54,8 +63,9 @@ std::string_view Conditions::summary() const {
 
 // --- ConditionList ---
 
-void ConditionList::Begin(int64_t monotonic_ms, int64_t unix_ms) {
+void ConditionList::Begin(int64_t monotonic_ms, int64_t unix_ms, bool in_transition) {
   now_ms_ = monotonic_ms;
+  if (in_transition) transition_ms_ = monotonic_ms;
   now_unix_ms_ = unix_ms;
   found_ = {};
 }
@@ -80,11 +90,25 @@ bool ConditionList::Check(const Kind& kind, std::string message, const Options& 
                 .message = std::move(message),
                 .remedy = std::string(options.remedy.empty() ? kind.remedy : options.remedy),
                 .since_unix_ms = fact->since_unix_ms});
-  if (held_ms >= kLogAfterMs && !std::exchange(fact->logged, true)) {
-    KIWI_LOG(kWarn, "a condition has begun name={} severity={} message=\"{}\" remedy=\"{}\"",
-             kind.name, NameOf(kind.severity), condition.message, condition.remedy);
-  }
+  if (held_ms >= kLogAfterMs) Log(condition, *fact);
   return true;
+}
+
+void ConditionList::Log(const Condition& condition, Fact& fact) const {
+  const Kind& kind = *fact.kind;
+  const bool expected = (kind.effects & kPassing) != 0 && transition_ms_ &&
+                        now_ms_ - *transition_ms_ < kLogAfterMs &&
+                        now_ms_ - fact.since_ms < kPassingMsMax;
+  const bool first = !std::exchange(fact.logged, true);
+  if (expected ? !first : std::exchange(fact.warned, true)) return;
+  if (expected) {
+    KIWI_LOG(kInfo, "a condition has begun name={} severity={} message=\"{}\"", kind.name,
+             NameOf(kind.severity), condition.message);
+  } else {
+    KIWI_LOG(kWarn, "a condition {} name={} severity={} message=\"{}\" remedy=\"{}\"",
+             first ? "has begun" : "persists", kind.name, NameOf(kind.severity), condition.message,
+             condition.remedy);
+  }
 }
 
 Conditions ConditionList::Finish() {

@@ -38,6 +38,9 @@ enum Effect : uint8_t {
   // write either, and the balancer scores it 0.
   kNodeFault = 1 << 2,
   kFailsRestart = 1 << 3,  // The node would not start again, so `kiwi-ctl status --wait` waits.
+  // With kUnready: the node still answers reads, so it stays ready unless another would do better.
+  kSparesReads = 1 << 4,
+  kPassing = 1 << 5,  // A healthy start or stop may cause it; see ConditionList.
 };
 
 // A kind of condition. Instances must have static storage duration.
@@ -62,19 +65,23 @@ struct Condition {
 struct Conditions {
   std::vector<const Kind*> kinds;  // All kinds, whether they hold or not.
   std::vector<Condition> active;   // The most severe first, and otherwise in the order of the rows.
+  bool best_available = false;     // No other member works without a fault.
 
   // Each returns the first active condition that matches, or null.
   const Condition* Find(const Kind& kind) const;
   const Condition* Find(Severity severity) const;
   const Condition* Find(Effect effect) const;
 
-  bool ready() const { return Find(kUnready) == nullptr; }
+  bool ready() const;
   // Returns "healthy", "degraded" or "unavailable". A warning leaves a node healthy.
   std::string_view summary() const;
 };
 
 // Remembers since when each condition has held, and logs its beginning and its end. A condition
 // that ends within a second is not logged, because every start and every election has some.
+//
+// The beginning is a warning, except for a kPassing condition while a node starts or stops. That
+// one becomes a warning only if it outlasts the start or stop, or lasts a minute.
 class ConditionList {
  public:
   struct Options {
@@ -82,8 +89,9 @@ class ConditionList {
     std::string_view remedy;  // Replaces the kind's remedy, unless it is empty.
   };
 
-  // Begins a check of all kinds. `monotonic_ms` must not decrease between calls.
-  void Begin(int64_t monotonic_ms, int64_t unix_ms);
+  // Begins a check of all kinds. `monotonic_ms` must not decrease between calls. `in_transition`
+  // says that this node or another member is starting or stopping.
+  void Begin(int64_t monotonic_ms, int64_t unix_ms, bool in_transition = false);
   // Records that `kind` holds, or that it does not if `message` is empty. Returns true if the
   // condition is active. Call this once for each kind between Begin and Finish.
   bool Check(const Kind& kind, std::string message, const Options& options);
@@ -100,10 +108,14 @@ class ConditionList {
     int64_t since_ms;  // Monotonic.
     int64_t since_unix_ms;
     bool logged = false;
+    bool warned = false;
   };
+
+  void Log(const Condition& condition, Fact& fact) const;
 
   int64_t now_ms_ = 0;
   int64_t now_unix_ms_ = 0;
+  std::optional<int64_t> transition_ms_;  // The time of the last check during a transition.
   std::vector<Fact> facts_;
   Conditions found_;
 };

@@ -22,9 +22,9 @@ std::string_view FailureKindName(FailureKind kind) {
 }
 
 std::string_view BreakerCauseName(BreakerCause cause) {
-  constexpr std::array<std::string_view, 8> kNames = {
-      "failures",      "stalled", "level-above",  "open-time-over",
-      "probes-passed", "idle",    "probe-failed", "switched-off"};
+  constexpr std::array<std::string_view, 9> kNames = {
+      "failures", "stalled",      "level-above",  "open-time-over", "probes-passed",
+      "idle",     "probe-failed", "switched-off", "recovered"};
   return kNames[static_cast<size_t>(cause)];
 }
 
@@ -171,6 +171,14 @@ void CircuitBreaker::Change(size_t l, BreakerState to, BreakerCause cause,
 void CircuitBreaker::HoldOpen(int64_t now_ms) {
   now_ms_ = std::max(now_ms_, now_ms);
   if (options_.enabled) Open(kHighest, BreakerCause::kHeld, {});
+}
+
+void CircuitBreaker::Close(int64_t now_ms) {
+  now_ms_ = std::max(now_ms_, now_ms);
+  for (size_t l = kHighest; l < kPriorityCount; ++l) {
+    if (levels_[l].state != BreakerState::kClosed)
+      Change(l, BreakerState::kClosed, BreakerCause::kRecovered, {});
+  }
 }
 
 void CircuitBreaker::SetOptions(const BreakerOptions& options, int64_t now_ms) {

@@ -62,6 +62,7 @@ enum class BreakerCause : uint8_t {
   kIdle,          // half-open to closed: too few requests have come
   kProbeFailed,   // half-open to open
   kSwitchedOff,   // to closed: the breaker was disabled
+  kRecovered,     // to closed: see CircuitBreaker::Close
 };
 std::string_view BreakerCauseName(BreakerCause cause);
 
@@ -106,6 +107,8 @@ class CircuitBreaker {
   void Tick(int64_t now_ms);
   // Opens all levels for another open_ms, because the resource is known to be stalled.
   void HoldOpen(int64_t now_ms);
+  // Closes all levels without probes, because the resource is known to work again.
+  void Close(int64_t now_ms);
   // Changing window_ms resets the counts in the window.
   void SetOptions(const BreakerOptions& options, int64_t now_ms);
 

@@ -20,6 +20,7 @@ using health::If;
 using health::kFailsReads;
 using health::kNodeFault;
 using health::kNoEffect;
+using health::kPassing;
 using health::kUnready;
 using health::Severity;
 
@@ -41,29 +42,30 @@ constexpr rpc::Method<MemberHealth, std::string> kAskHealth{"members.health", 10
 // --- the kinds of conditions ---
 
 constexpr uint8_t kOutOfService = kUnready | kFailsReads | kNodeFault;
+constexpr uint8_t kYields = kUnready | health::kSparesReads;
 
 constexpr health::Kind kShuttingDown = {"shutting-down", Severity::kUnavailable,
-                                        kUnready | kNodeFault, "use another node"};
+                                        kUnready | kNodeFault | kPassing, "use another node"};
 // The states of raft/identity/view.h usually bring their own remedy.
 constexpr std::string_view kSeeStates = "docs/guides/conditions.md explains the state";
 constexpr health::Kind kStates[] = {
-    {"waiting", Severity::kUnavailable, kOutOfService, kSeeStates},
-    {"uninitialized", Severity::kUnavailable, kOutOfService, kSeeStates},
+    {"waiting", Severity::kUnavailable, kOutOfService | kPassing, kSeeStates},
+    {"uninitialized", Severity::kUnavailable, kOutOfService | kPassing, kSeeStates},
     {"needs-recovery", Severity::kUnavailable, kOutOfService, kSeeStates},
     {"fenced", Severity::kUnavailable, kOutOfService, kSeeStates},
 };
 constexpr health::Kind kDisputed = {
-    "disputed", Severity::kUnavailable, kUnready | kNodeFault,
+    "disputed", Severity::kUnavailable, kYields | kNodeFault,
     "decide which data to keep, as docs/guides/recover.md#diverged-data says"};
 constexpr health::Kind kLogDiverged = {"log-diverged", Severity::kUnavailable, kOutOfService,
                                        "run kiwi-ctl recover to see the options"};
 constexpr health::Kind kStorageFailed = {
-    "storage-failed", Severity::kUnavailable, kUnready | kNodeFault,
+    "storage-failed", Severity::kUnavailable, kYields | kNodeFault,
     "repair or enlarge the disk, and the node continues by itself"};
 // As in etcd, the node stays ready, so that clients can still read and delete keys.
 constexpr health::Kind kDiskFull = {"disk-full", Severity::kUnavailable, kNoEffect,
                                     "enlarge the disk, remove other files, or delete keys"};
-constexpr health::Kind kLogFull = {"log-full", Severity::kUnavailable, kUnready | kNodeFault,
+constexpr health::Kind kLogFull = {"log-full", Severity::kUnavailable, kYields | kNodeFault,
                                    "raise raft.log-max-bytes with CONFIG SET, and see in the log "
                                    "why checkpoints are slow or fail"};
 // Admission answers PING with BUSY by itself, and stops doing so the moment the script ends.
@@ -73,12 +75,13 @@ constexpr health::Kind kBusy = {
 // All nodes run the script, so a load balancer would find no better one.
 constexpr health::Kind kSlowScript = {"slow-script", Severity::kUnavailable, kNoEffect,
                                       "wait for the script; SLOWLOG GET then shows it"};
-constexpr health::Kind kLoading = {"loading", Severity::kUnavailable, kUnready | kFailsReads,
+constexpr health::Kind kLoading = {"loading", Severity::kUnavailable,
+                                   kUnready | kFailsReads | kPassing,
                                    "kiwi-ctl status --wait returns once it has finished"};
-constexpr health::Kind kCatchingUp = {"catching-up", Severity::kUnavailable, kUnready,
+constexpr health::Kind kCatchingUp = {"catching-up", Severity::kUnavailable, kUnready | kPassing,
                                       "kiwi-ctl status --wait returns once it has caught up"};
 constexpr health::Kind kNoQuorum = {
-    "no-quorum", Severity::kUnavailable, kUnready | kFailsReads,
+    "no-quorum", Severity::kUnavailable, kUnready | kFailsReads | kPassing,
     "start the missing members, or repair the network; if they have moved, run kiwi-ctl address; "
     "if they are lost, run kiwi-ctl recover"};
 constexpr std::string_view kHealCache =
@@ -87,31 +90,31 @@ constexpr std::string_view kHealCache =
 constexpr std::string_view kFindStall =
     "check the disks and the network of the members that kiwi-ctl status shows behind";
 constexpr health::Kind kReadsStalled = {"reads-stalled", Severity::kUnavailable,
-                                        kUnready | kFailsReads, kFindStall};
-constexpr health::Kind kWritesStalled = {"writes-stalled", Severity::kUnavailable, kUnready,
+                                        kUnready | kFailsReads | kPassing, kFindStall};
+constexpr health::Kind kWritesStalled = {"writes-stalled", Severity::kUnavailable, kYields,
                                          kFindStall};
 
-constexpr health::Kind kDiskStalled = {"disk-stalled", Severity::kDegraded, kNodeFault,
+constexpr health::Kind kDiskStalled = {"disk-stalled", Severity::kDegraded, kYields | kNodeFault,
                                        "check the disk and the kernel's log"};
 constexpr health::Kind kCheckpointFailed = {
     "checkpoint-failed", Severity::kDegraded, kNoEffect,
     "remove the cause that the log names, before the Raft log fills up"};
 constexpr health::Kind kRepairing = {"repairing", Severity::kDegraded, kNoEffect,
                                      "keep the other members running, and check this node's disk"};
-constexpr health::Kind kNotVoting = {"not-voting", Severity::kDegraded, kUnready,
+constexpr health::Kind kNotVoting = {"not-voting", Severity::kDegraded, kUnready | kPassing,
                                      "kiwi-ctl status --wait returns once it votes"};
 constexpr health::Kind kLagging = {"lagging", Severity::kDegraded, kNoEffect,
                                    "reduce the write load, or give this node a faster machine"};
 constexpr health::Kind kMemberDown = {
-    "member-down", Severity::kDegraded, kNoEffect,
+    "member-down", Severity::kDegraded, kPassing,
     "start the member, or repair the network; if its disk is lost, run kiwi-ctl replace ID"};
 constexpr health::Kind kMemberBehind = {
-    "member-behind", Severity::kDegraded, kNoEffect,
+    "member-behind", Severity::kDegraded, kPassing,
     "stop no other member until kiwi-ctl status --wait returns"};
-constexpr health::Kind kStopPending = {"stop-pending", Severity::kDegraded, kNoEffect,
+constexpr health::Kind kStopPending = {"stop-pending", Severity::kDegraded, kPassing,
                                        "repair the other members before raft.shutdown-wait has "
                                        "passed; this node then stops by itself"};
-constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, kNoEffect,
+constexpr health::Kind kTooFewVoters = {"too-few-voters", Severity::kDegraded, kPassing,
                                         "start another node, and run kiwi-ctl add"};
 constexpr health::Kind kStandbyVotes = {
     "standby-votes", Severity::kWarning, kNoEffect,
@@ -142,6 +145,11 @@ std::optional<raft::SnapshotProgress> IncomingSnapshot(Cluster* cluster) {
 
 }  // namespace
 
+bool ReportsCondition(const MemberHealth& member, std::string_view name) {
+  return fmt::format(" {} ", member.conditions).find(fmt::format(" {} ", name)) !=
+         std::string::npos;
+}
+
 void CatchUpTracker::OnRead(int64_t asked_ms, int64_t now_ms) {
   const int64_t took_ms = now_ms - asked_ms;
   if (took_ms <= kShortRoundMs) caught_up_ = true;
@@ -158,6 +166,7 @@ HealthCheck::HealthCheck(const LocalNode& local,
   local_.cluster->calls().Serve(kAskHealth, [this](raft::NodeId from, MemberHealth sender) {
     const bool leads = local_.node().is_leader();
     MutexLock lock(mu_);
+    if (ReportsCondition(sender, kShuttingDown.name)) running_.erase(from);
     members_[from] = std::move(sender);
     return leads ? write_fault_ : "it is no longer the leader";
   });
@@ -170,6 +179,13 @@ int64_t HealthCheck::NowMs() const { return local_.clock->MonotonicNs() / kNsPer
 Status HealthCheck::Start() {
   Tick();
   return thread_.Start(kProbeIntervalMs * 1ms, [this] { Tick(); });
+}
+
+void HealthCheck::NoteShutdown() {
+  shutting_down_ = true;
+  // Tell the members now, because the node may be gone before the next tick.
+  Current();
+  AskMembers(HealthOf(local_.node().id()).value_or(MemberHealth()));
 }
 
 void HealthCheck::SetReplayingAlone(bool replaying) {
@@ -251,15 +267,42 @@ health::Conditions HealthCheck::Current() {
     MutexLock lock(mu_);
     probes = probes_;
   }
-  list_.Begin(now_ms, local_.clock->WallMs());
+  std::vector<raft::PeerLinkStats> links;
+  if (local_.cluster != nullptr) links = local_.cluster->transport().stats();
+  list_.Begin(now_ms, local_.clock->WallMs(), TrackMembers(status, links));
   CheckState(status);
   CheckCatchingUp(status, probes, now_ms);
   check_others_(list_);
   CheckStalls(status, probes, now_ms);
-  CheckMembers(status);
+  CheckMembers(status, links);
   health::Conditions conditions = list_.Finish();
   Publish(conditions, status.applied_index);
+  MutexLock lock(mu_);
+  conditions.best_available = std::ranges::none_of(members_, [](const auto& member) {
+    return member.second.ready && member.second.problem.empty();
+  });
   return conditions;
+}
+
+bool HealthCheck::TrackMembers(const raft::NodeStatus& status,
+                               std::span<const raft::PeerLinkStats> links) {
+  MutexLock lock(mu_);
+  std::erase_if(members_, [&](const auto& known) {
+    const auto link = std::ranges::find(links, known.first, &raft::PeerLinkStats::id);
+    return known.first != status.id && (link == links.end() || !link->connected);
+  });
+  for (const auto& [id, health] : members_) {
+    if (health.ready) running_.insert(id);
+  }
+  bool in_transition = shutting_down_ || !stop_obstacle_.empty() || !running_.contains(status.id);
+  for (const raft::Member& member : status.membership.members) {
+    if (!running_.contains(member.id)) {
+      in_transition = true;
+    } else if (!members_.contains(member.id)) {
+      return false;
+    }
+  }
+  return in_transition;
 }
 
 void HealthCheck::CheckState(const raft::NodeStatus& status) {
@@ -289,7 +332,8 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
               {.remedy = node.checkpoints().disk_full() ? kDiskFull.remedy : kLogFull.remedy});
   list_.Check(
       kLogFull,
-      If(node.checkpoints().log_full(),
+      If(node.checkpoints().log_full() ||
+             (node.is_leader() && node.checkpoints().AppendBudget() == 0),
          fmt::format("the Raft log has reached its limit of {}, so writes wait for a checkpoint",
                      metrics::HumanBytes(node.checkpoints().log_bytes_max()))),
       {.after_ms = kStallMs});
@@ -302,11 +346,6 @@ void HealthCheck::CheckState(const raft::NodeStatus& status) {
   list_.Check(kSlowScript, If(everywhere, "a script that writes holds up all other commands"));
   list_.Check(kBusy, If(!everywhere, busy));
 
-  const int64_t sync_ms = node.log_writer().sync_age_ns() / kNsPerMs;
-  list_.Check(
-      kDiskStalled,
-      If(node.log_writer().stalled(),
-         fmt::format("the disk of the Raft log has not finished a write for {} ms", sync_ms)));
   list_.Check(kCheckpointFailed, If(!status.checkpoint_ok, "the last checkpoint has failed"));
   list_.Check(kRepairing,
               If(status.repairing, status.log_maybe_truncated
@@ -362,7 +401,8 @@ std::string HealthCheck::MeasureLoading(const raft::NodeStatus& status, bool cau
                                         int64_t now_ms) {
   const std::optional<raft::SnapshotProgress> snapshot = IncomingSnapshot(local_.cluster);
   const raft::LogIndex end = replaying_alone_ ? status.last_index : status.commit_index;
-  const bool replays = !caught_up && status.applied_index < end && !local_.node().storage_failed();
+  const bool replays = !caught_up && status.applied_index < end &&
+                       !local_.node().storage_failed() && !local_.node().progress().behind_disk();
   if (!snapshot && !replays && !replaying_alone_) {
     loading_.reset();
     return {};
@@ -390,19 +430,16 @@ std::string HealthCheck::MeasureLoading(const raft::NodeStatus& status, bool cau
 // Reports that nothing gets through, unless an earlier row has explained that.
 void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& probes,
                               int64_t now_ms) {
-  const raft::Proposer::Flow flow = local_.node().proposer().flow();
+  const raft::ProgressWatch& progress = local_.node().progress();
   const bool follows = status.leader != raft::kNoNode && status.leader != status.id;
   const bool explained = list_.found().Find(kSlowScript) != nullptr;
   const int64_t reads_ms = reads_.Observe(now_ms, !explained, probes.reads);
-  const int64_t writes_ms = writes_.Observe(now_ms, flow.waiting && !explained, flow.completed);
   // A new leader gets the full time to answer, hence the term.
   const int64_t forwarding_ms =
       forwarding_.Observe(now_ms, follows, probes.leader_accepts + status.term);
-  const bool applies =
-      status.applied_index < status.commit_index && list_.found().Find(kDiskStalled) == nullptr;
+  const bool applies = status.applied_index < status.commit_index && !progress.behind_disk();
   const int64_t limit_ms = applies ? kStallWhileApplyingMs : kStallMs;
   reads_stalled_ = reads_ms > (reads_stalled_ ? 0 : limit_ms);
-  writes_stalled_ = writes_ms > (writes_stalled_ ? 0 : limit_ms);
 
   const std::string leader = "the leader, " + status.membership.NameOf(status.leader);
   std::string reads;
@@ -420,35 +457,29 @@ void HealthCheck::CheckStalls(const raft::NodeStatus& status, const Probes& prob
     writes = probes.leader_fault.empty()
                  ? "writes through this node do not reach " + leader
                  : leader + ", cannot accept writes (" + probes.leader_fault + ")";
-  } else if (writes_stalled_) {
-    const bool uncommitted = !follows && status.commit_index < status.last_index;
-    writes = fmt::format("{} for {} s",
-                         uncommitted ? "no majority of the members has stored a write"
-                                     : "writes wait, and none has completed",
-                         writes_ms / 1000);
+  } else if (progress.writes_stalled()) {
+    writes = fmt::format("no majority of the members has stored a write for {} s",
+                         progress.write_stall_ms() / 1000);
+  } else if (progress.behind_disk()) {
+    writes = "this node cannot apply further writes until its disk has stored the earlier ones";
   }
   list_.Check(kWritesStalled, If(list_.found().Find(kUnready) == nullptr, writes));
   list_.Check(kNoLease,
               If(local_.node().lease_missing() && list_.found().Find(kUnready) == nullptr,
                  "this leader has no lease, so every read in the cluster waits for a quorum"),
               {.after_ms = kNoLeaseMs});
+  list_.Check(kDiskStalled,
+              If(progress.disk_stalled(),
+                 fmt::format("the disk of the Raft log has not finished a write for {} ms",
+                             progress.disk_stall_ms())));
 }
 
-void HealthCheck::CheckMembers(const raft::NodeStatus& status) {
+void HealthCheck::CheckMembers(const raft::NodeStatus& status,
+                               std::span<const raft::PeerLinkStats> links) {
   Cluster* const cluster = local_.cluster;
   const size_t voters_max = cluster != nullptr ? cluster->voters_max() : 0;
   const size_t voters = status.membership.voters.size();
   const bool member = local_.gate->state() < identity::State::kUninitialized;
-  std::vector<raft::PeerLinkStats> links;
-  if (cluster != nullptr) links = cluster->transport().stats();
-  {
-    MutexLock lock(mu_);
-    std::erase_if(members_, [&](const auto& known) {
-      const auto link = std::ranges::find(links, known.first, &raft::PeerLinkStats::id);
-      return known.first != status.id && (link == links.end() || !link->connected);
-    });
-  }
-
   std::vector<std::string> down;
   std::vector<std::string> behind;
   for (const raft::Member& other : status.membership.members) {

@@ -4,8 +4,8 @@
 // A list of known causes is never complete, so the check also judges by the outcome:
 //
 // - Reads work if the node's own linearizable reads complete. It starts one twice a second.
-// - Writes work unless proposals wait and none completes. A follower also asks the leader whether
-//   it accepts writes, over the stream that carries forwarded writes.
+// - Writes work while the log makes progress (raft/node/progress_watch.h). A follower also asks the
+//   leader whether it accepts writes, over the stream that carries forwarded writes.
 //
 // The question goes to all members, and carries a summary of the sender's own conditions. The check
 // never writes to the log.
@@ -16,6 +16,8 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <tuple>
@@ -30,13 +32,14 @@
 
 namespace kiwi::raft {
 struct NodeStatus;
-}
+struct PeerLinkStats;
+}  // namespace kiwi::raft
 
 namespace kiwi::membership {
 
 // A member's summary of its own conditions.
 struct MemberHealth {
-  bool ready = false;
+  bool ready = false;  // The member would be ready even beside one without a fault.
   bool fails_reads = false;
   std::string problem;  // The name of the condition that makes it unavailable or late, or empty.
   raft::LogIndex applied = 0;
@@ -46,6 +49,8 @@ struct MemberHealth {
     return std::tie(h.ready, h.fails_reads, h.problem, h.applied, h.conditions);
   }
 };
+
+bool ReportsCondition(const MemberHealth& member, std::string_view name);
 
 // Tells from the latency of reads when a node has caught up. The first read that completes after a
 // long replay does not show that, because more entries were committed meanwhile. So the node
@@ -76,7 +81,8 @@ class HealthCheck {
 
   // Runs the first check, and starts the thread that repeats it. The Raft node must be open.
   Status Start();
-  void NoteShutdown() { shutting_down_ = true; }
+  // Raises the condition shutting-down, and tells the members, who then expect this node to go.
+  void NoteShutdown() KIWI_EXCLUDES(check_mu_, mu_);
   // Sets the message of the condition stop-pending. An empty one ends the condition.
   void SetStopObstacle(std::string obstacle) KIWI_EXCLUDES(check_mu_);
   // While set, the node counts as loading. For a sole voter that is replaying a long log.
@@ -121,6 +127,10 @@ class HealthCheck {
   void OnReadProbed(int64_t asked_ms, bool completed) KIWI_EXCLUDES(mu_);
   void AskMembers(const MemberHealth& own) KIWI_EXCLUDES(mu_);
 
+  // Forgets the health of unreachable members. Returns true if a member starts or stops, and none
+  // has gone without notice.
+  bool TrackMembers(const raft::NodeStatus& status, std::span<const raft::PeerLinkStats> links)
+      KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
   void CheckState(const raft::NodeStatus& status) KIWI_REQUIRES(check_mu_);
   void CheckCatchingUp(const raft::NodeStatus& status, const Probes& probes, int64_t now_ms)
       KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
@@ -129,7 +139,8 @@ class HealthCheck {
       KIWI_REQUIRES(check_mu_);
   void CheckStalls(const raft::NodeStatus& status, const Probes& probes, int64_t now_ms)
       KIWI_REQUIRES(check_mu_);
-  void CheckMembers(const raft::NodeStatus& status) KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
+  void CheckMembers(const raft::NodeStatus& status, std::span<const raft::PeerLinkStats> links)
+      KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
   // Passes the result of a check on to the gate and to the methods that only read it.
   void Publish(const health::Conditions& conditions, raft::LogIndex applied)
       KIWI_REQUIRES(check_mu_) KIWI_EXCLUDES(mu_);
@@ -150,15 +161,15 @@ class HealthCheck {
   bool ends_pause_ KIWI_GUARDED_BY(check_mu_) = false;
   std::optional<Loading> loading_ KIWI_GUARDED_BY(check_mu_);
   health::StallTimer reads_ KIWI_GUARDED_BY(check_mu_);
-  health::StallTimer writes_ KIWI_GUARDED_BY(check_mu_);
   health::StallTimer forwarding_ KIWI_GUARDED_BY(check_mu_);
   bool reads_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
-  bool writes_stalled_ KIWI_GUARDED_BY(check_mu_) = false;
 
   // No other lock is taken while this one is held, so that the Raft threads may take it.
   mutable Mutex mu_;
   Probes probes_ KIWI_GUARDED_BY(mu_);
   std::map<raft::NodeId, MemberHealth> members_ KIWI_GUARDED_BY(mu_);  // Includes this node.
+  // The members that have been ready, and have not announced a stop since.
+  std::set<raft::NodeId> running_ KIWI_GUARDED_BY(mu_);
   std::string node_fault_ KIWI_GUARDED_BY(mu_);
   std::string write_fault_ KIWI_GUARDED_BY(mu_);  // The answer of a leader.
 

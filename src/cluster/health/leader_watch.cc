@@ -226,7 +226,7 @@ FollowerReport LeaderWatch::Report(raft::NodeId leader, bool wants_pings) {
            core.applied_index() < core.commit_index();
   });
   raft::PeerLinkStats link = transport_.StatsOf(leader);
-  const bool writes_wait = node_.proposer().flow().waiting;
+  const bool writes_wait = node_.proposer().AnyWaiting();
 
   MutexLock lock(mu_);
   const int64_t now_ns = node_.runtime().NowNs();

@@ -11,6 +11,9 @@
 //      ready.messages_after_persist. The leader's own acknowledgement is such a message, too, and
 //      stays inside the core.
 //
+// Step 3 does not wait for step 5, so the state machine may be ahead of this node's disk. Whatever
+// the host stores or promises about its own disk must stay within StoredCommit().
+//
 // The class is split over these files:
 //   core.cc          creation, roles, time           election.cc     pre-vote, vote, transfer
 //   step.cc          incoming messages               replication.cc  appends, commit, snapshots
@@ -73,6 +76,9 @@ struct CoreOptions {
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
   uint64_t max_uncommitted_bytes = 256ULL << 20;  // further proposals get kBusy
   uint64_t max_committed_bytes = 16ULL << 20;     // limit on committed bytes in one Ready
+  // Limit on the entries that wait for this node's disk. Beyond it, a follower asks for no more.
+  // At twice the limit it discards those that still arrive, and a leader refuses proposals.
+  uint64_t max_unpersisted_bytes = 64ULL << 20;
   // Limits on the durable entries that are cached in memory for the applier and for slightly
   // lagging followers.
   uint64_t max_tail_bytes = 1 << 20;
@@ -140,7 +146,7 @@ class Core {
   // has always had one voter).
   Status Campaign();
   // Appends an entry. Returns kNotLeader unless this node leads, and also during a leadership
-  // transfer. Returns kBusy, and appends nothing, if too many bytes are uncommitted.
+  // transfer. Returns kBusy, and appends nothing, if too many bytes are uncommitted or not durable.
   Result<ProposeResult> Propose(Payload data);
   // Returns the status that Propose would return now for a payload of this size.
   Status CanPropose(uint64_t bytes) const;
@@ -233,6 +239,8 @@ class Core {
   // Reports that all Readys up to this one are durable. Late and repeated calls are harmless:
   // entries that have been replaced since that Ready are not acknowledged.
   void OnPersisted(uint64_t ready_number);
+  // Sets whether Readys deliver committed entries that are not durable here. They do by default.
+  void SetAppliesUnpersisted(bool on) { applies_unpersisted_ = on; }
   // Reports that the state machine has applied everything up to `index`.
   void OnApplied(LogIndex index);
   // Reports that the entries for which LogReader::Entries returned kBusy can now be read. They must
@@ -245,6 +253,14 @@ class Core {
   Term term() const { return term_; }
   LogIndex commit_index() const { return commit_; }
   LogIndex applied_index() const { return applied_; }
+  // Returns the index up to which this node's own storage has the committed entries. After it, the
+  // storage may hold entries that were replaced. Returns 0 while a snapshot is being stored.
+  LogIndex StoredCommit() const;
+  // True if this node cannot keep up with the commits until its disk finishes a write.
+  bool WaitsForDisk() const;
+  // Returns an index that covers all entries that were committed before Create. Returns nullopt
+  // until this node has committed an entry as leader, or a leader has answered its ReadIndex.
+  std::optional<LogIndex> committed_before_start() const { return committed_before_start_; }
   LogIndex last_index() const { return log_.LastIndex(); }
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
@@ -316,6 +332,7 @@ class Core {
     uint64_t number = 0;
     Term term = 0;
     NodeId vote = kNoNode;
+    uint64_t tick = 0;  // when the Ready was taken
   };
   struct ApplyRecord {
     LogIndex last = 0;
@@ -409,6 +426,9 @@ class Core {
   void HandleAppendResponse(const Message& m);
   void HandleHeartbeatResponse(const Message& m);
   void AckOwnLog();
+  bool MemoryFull() const { return log_.UnpersistedBytes() / 2 >= options_.max_unpersisted_bytes; }
+  void ReportSlowDisk();
+  void ContinueAfterReceipt(Progress& pr, const Message& receipt);
 
   // read_index.cc
   void AddRead(PendingRead read);
@@ -479,6 +499,7 @@ class Core {
   // ready.cc
   bool HardStateChanged() const;
   LogIndex ApplicableIndex() const;
+  LogIndex DiskAllowsApplying() const;
   void TakeCommitted(Ready* ready);
 
   const CoreOptions options_;
@@ -492,6 +513,9 @@ class Core {
   LogIndex commit_ = 0;
   LogIndex handed_out_ = 0;  // last index given to the host for applying
   LogIndex applied_ = 0;
+  bool applies_unpersisted_ = true;
+  bool append_discarded_ = false;  // The last append has not fitted this node's log.
+  std::optional<LogIndex> committed_before_start_;
   Role role_ = Role::kFollower;
   NodeId leader_ = kNoNode;
 

@@ -32,7 +32,8 @@ void NodeInvariants::Check(const Core& core) {
   Require(log.FirstIndex() <= last + 1, "first index <= last index + 1");
   Require(core.commit_ <= last, "commit <= last index");
   Require(core.handed_out_ <= core.commit_, "only what is committed is applied");
-  Require(core.handed_out_ <= log.persisted(), "only what is durable is applied");
+  Require(core.handed_out_ <= log.persisted() || !log.snapshot_pending(),
+          "no entry is applied before the snapshot that it follows");
   Require(core.applied_ <= core.handed_out_, "applied <= handed out");
   Require(log.persisted() <= last, "durable <= last index");
   Require(core.last_hard_.term <= core.term_, "terms never fall");

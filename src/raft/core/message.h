@@ -32,7 +32,7 @@ enum class MessageType : uint8_t {
   kRecoveryResponse,
   kDiverged,  // The leader lacks the follower's last committed entry (divergence.cc).
   kCommit,    // The commit index has advanced, and no append carries it. Not acknowledged.
-  kReceipt,   // A lease holder has the log up to `index`, but not durably yet (read_lease.cc).
+  kReceipt,   // The follower has the log up to `index`, but not durably yet.
 };
 inline constexpr MessageType kLastMessageType = MessageType::kReceipt;
 // From this level on, followers report their apply lag, and the cost of the writes that they
@@ -56,7 +56,8 @@ struct Message {
   std::vector<Entry> entries;
   // kSnapshot. A pointer, because every message is moved several times. See snapshot().
   std::shared_ptr<const SnapshotMeta> snapshot_meta;
-  bool reject = false;       // in kHeartbeatResponse: the follower has diverged
+  // kHeartbeatResponse: the follower has diverged. kReceipt: it has discarded an append.
+  bool reject = false;
   LogIndex reject_hint = 0;  // with reject: the next index to probe
   // Depends on the type: a read token, a heartbeat round, the target of kTransferLeader, or a
   // recovery's nonce. In vote requests, kCommit, and rejected votes and appends: the term at

@@ -61,6 +61,7 @@ void RaftLog::Append(Entry entry) {
   KIWI_DCHECK(entry.index == LastIndex() + 1 && entry.term >= last_term_, "append leaves a gap");
   last_term_ = entry.term;
   tail_bytes_ += entry.bytes().size();
+  unpersisted_bytes_ += entry.bytes().size();
   tail_.push_back(std::move(entry));
 }
 
@@ -69,6 +70,7 @@ void RaftLog::TruncateFrom(LogIndex index) {
   KIWI_CHECK(term.has_value(), "truncation of a log below its first entry");
   while (!tail_.empty() && LastIndex() >= index) {
     tail_bytes_ -= tail_.back().bytes().size();
+    if (LastIndex() > persisted_) unpersisted_bytes_ -= tail_.back().bytes().size();
     tail_.pop_back();
   }
   if (tail_.empty()) offset_ = index;
@@ -82,7 +84,7 @@ void RaftLog::TruncateFrom(LogIndex index) {
 
 void RaftLog::Restore(const SnapshotMeta& meta) {
   tail_.clear();
-  tail_bytes_ = 0;
+  tail_bytes_ = unpersisted_bytes_ = 0;
   offset_ = meta.index + 1;
   last_term_ = meta.term;
   next_persist_ = offset_;
@@ -148,7 +150,8 @@ void RaftLog::OnPersisted(uint64_t number) {
   while (!batches_.empty() && batches_.front().number <= number) {
     const Batch batch = batches_.front();
     batches_.pop_front();
-    persisted_ = std::max(persisted_, std::min(batch.last, LastIndex()));
+    while (persisted_ < std::min(batch.last, LastIndex()))
+      unpersisted_bytes_ -= BytesInTail(++persisted_);
     if (pending_snapshot_ && batch.snapshot == pending_snapshot_->index) pending_snapshot_.reset();
   }
 }

@@ -6,8 +6,7 @@
 //   |--------------- storage ---------------|
 //                         |---------------- tail -----------------|
 //
-// The commit index may lie on either side of persisted(). An entry is applied only once it is both
-// committed and persisted.
+// The commit index and the applied index may lie on either side of persisted().
 //
 // Persistence is asynchronous and numbered: TakeUnpersisted() returns a batch, and
 // OnPersisted(number) confirms this batch and all before it. If entries are replaced meanwhile,
@@ -63,6 +62,10 @@ class RaftLog {
   void OnPersisted(uint64_t number);
   // Index up to which everything is durable.
   LogIndex persisted() const { return persisted_; }
+  // Returns the approximate memory of the entries after persisted().
+  uint64_t UnpersistedBytes() const {
+    return unpersisted_bytes_ + (LastIndex() - persisted_) * kEntryOverhead;
+  }
   Result<SnapshotMeta> Snapshot() const { return storage_->GetSnapshot(); }
   // Returns the membership changes at or after index `from`. Considers only the entries that were
   // already durable at startup.
@@ -86,6 +89,7 @@ class RaftLog {
   Ring<Entry> tail_;
   LogIndex offset_;  // the index of tail_[0]
   uint64_t tail_bytes_ = 0;
+  uint64_t unpersisted_bytes_ = 0;  // payload of the entries after persisted_
   Term last_term_ = 0;
   LogIndex next_persist_;  // first entry not yet handed out for writing
   LogIndex persisted_;

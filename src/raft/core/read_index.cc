@@ -209,6 +209,7 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
+  if (!committed_before_start_) committed_before_start_ = m.index;
   // A diverged node's data differ from the leader's, so make its reads wait until it has committed
   // another entry.
   const LogIndex index = diverged() ? std::max(m.index, commit_ + 1) : m.index;

@@ -74,7 +74,9 @@ void Core::SendReceipt(LogIndex index) {
 
 void Core::HandleReceipt(const Message& m) {
   Progress* const pr = FindProgress(m.from);
-  if (pr == nullptr || m.index <= pr->received || m.index > log_.LastIndex()) return;
+  if (pr == nullptr || m.index > log_.LastIndex()) return;
+  ContinueAfterReceipt(*pr, m);
+  if (m.index <= pr->received) return;
   pr->received = m.index;
   MaybeCommit();
 }

@@ -37,7 +37,27 @@ bool Core::HardStateChanged() const {
 LogIndex Core::ApplicableIndex() const {
   if (!error_.ok() || fetching_ || ReplacesState()) return handed_out_;
   if (!applying_.empty() && applying_bytes_ >= options_.max_committed_bytes) return handed_out_;
-  return std::min(commit_, log_.persisted());
+  return std::max(handed_out_, std::min(commit_, DiskAllowsApplying()));
+}
+
+// Returns the last entry that need not wait for this node's disk. The host installs a snapshot only
+// once that is durable. A membership change waits too, so that a node never acts on a membership
+// that it could not derive from its log after a crash.
+LogIndex Core::DiskAllowsApplying() const {
+  if (!applies_unpersisted_ || log_.snapshot_pending()) return log_.persisted();
+  for (size_t i = 0; i < conf_entries_.size(); ++i) {
+    if (conf_entries_[i] > log_.persisted()) return conf_entries_[i] - 1;
+  }
+  return kNoLimit;
+}
+
+LogIndex Core::StoredCommit() const {
+  return log_.snapshot_pending() ? 0 : std::min(commit_, log_.persisted());
+}
+
+bool Core::WaitsForDisk() const {
+  return commit_ > DiskAllowsApplying() || log_.snapshot_pending() ||
+         log_.UnpersistedBytes() >= options_.max_unpersisted_bytes;
 }
 
 bool Core::HasReady() const {
@@ -77,7 +97,7 @@ void Core::TakeReady(Ready* out) {
   ready.messages.swap(messages_);
   ready.messages_after_persist.swap(messages_after_persist_);
   if (persists) {
-    persisting_.push_back({ready.number, term_, vote_});
+    persisting_.push_back({ready.number, term_, vote_, now_});
   } else if (persisting_.empty() && !ready.messages_after_persist.empty()) {
     // No write is outstanding, so the messages that wait for persistence can be sent at once.
     ready.messages.insert(ready.messages.end(),

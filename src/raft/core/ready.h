@@ -38,7 +38,7 @@ struct Ready {
   std::vector<Entry> entries;                   // to persist; replace conflicting ones
   std::vector<Message> messages;                // send at once
   std::vector<Message> messages_after_persist;  // send once this Ready is durable
-  std::vector<Entry> committed_entries;  // durable on a quorum and on this node; apply in order
+  std::vector<Entry> committed_entries;  // durable on a quorum, maybe not here; apply in order
   std::vector<ReadState> read_states;
   std::vector<uint64_t> read_tokens_dropped;  // leadership lost: answer kNotLeader or retry
 

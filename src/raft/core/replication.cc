@@ -17,6 +17,9 @@ Status Core::CanPropose(uint64_t bytes) const {
   if (uncommitted_bytes_ > 0 && uncommitted_bytes_ + bytes > options_.max_uncommitted_bytes) {
     return Status(StatusCode::kBusy, "too many uncommitted bytes");
   }
+  // An empty entry always fits, because a leader whose disk hangs needs one to hand over.
+  if (bytes > 0 && MemoryFull())
+    return Status(StatusCode::kBusy, "too many bytes wait for the disk");
   return Status::Ok();
 }
 
@@ -70,6 +73,7 @@ void Core::CommitTo(LogIndex index) {
   commit_ = index;
   if (role_ == Role::kLeader && !committed_in_term_ && log_.Matches(index, term_)) {
     committed_in_term_ = true;
+    if (!committed_before_start_) committed_before_start_ = own_from_ - 1;
     ReleaseEarlyReads();
   }
 }
@@ -233,6 +237,8 @@ void Core::AppendEntries(Message& m) {
     return AckCommitted(m.from);
   }
   if (AwaitsReplacement()) return RequestReplacement();
+  append_discarded_ = true;
+  if (MemoryFull()) return;
   Message response;
   response.type = MessageType::kAppendResponse;
   response.to = m.from;
@@ -250,7 +256,7 @@ void Core::AppendEntries(Message& m) {
     return;
   }
   MergeEntries(m);
-  diverged_ = false;
+  diverged_ = append_discarded_ = false;
   const LogIndex last_new = m.index + m.entries.size();
   CommitTo(std::min(m.commit, last_new));
   response.index = last_new;
@@ -312,6 +318,32 @@ void Core::HandleHeartbeat(const Message& m) {
     RequestReplacement();
   }
   RequestRecovery();
+  ReportSlowDisk();
+}
+
+// The leader's flow control follows the responses to appends, which wait for this node's disk. So
+// while a write is overdue, each heartbeat gets a receipt for the committed entries instead.
+void Core::ReportSlowDisk() {
+  if (persisting_.empty() || persisting_.front().tick + 1 >= now_) return;
+  if (recovery_ || diverged_ || log_.UnpersistedBytes() >= options_.max_unpersisted_bytes) return;
+  Message m;
+  m.type = MessageType::kReceipt;
+  m.to = leader_;
+  m.index = commit_;
+  m.reject = append_discarded_;
+  Send(std::move(m));
+}
+
+// Keeps entries flowing to a follower that cannot acknowledge them yet. Leaves `match` unchanged.
+void Core::ContinueAfterReceipt(Progress& pr, const Message& receipt) {
+  if (pr.state == ProgressState::kSnapshot || pr.snapshot_from != 0 || pr.diverged) return;
+  if (receipt.index < pr.match || receipt.index + 1 < log_.FirstIndex()) return;
+  if (pr.state == ProgressState::kProbe || receipt.reject) {
+    pr.BecomeReplicate();
+    pr.next = receipt.index + 1;
+  }
+  pr.inflights.FreeUpTo(receipt.index);
+  appends_wanted_ = true;
 }
 
 void Core::HandleSnapshot(const Message& m) {

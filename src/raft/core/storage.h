@@ -83,6 +83,9 @@ class Storage : public LogReader {
   // - kInvalidArgument: the entries leave a gap, or are not contiguous;
   // - kSnapshotOutOfDate: batch.snapshot is not newer than the current snapshot.
   virtual Status Write(const LogBatch& batch) = 0;
+  // Returns true if a Write of about `bytes` could wait for the disk even without a sync. Only for
+  // the thread that would write.
+  virtual bool WriteMayWait(uint64_t /*bytes*/) const { return false; }
   // Makes all earlier writes durable.
   virtual Status Sync() = 0;
   // Records that the state machine has a durable checkpoint up to meta.index (<= last_index). Keeps

@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <array>
+#include <chrono>
 #include <utility>
 
 #include "raft/log/log_record.h"
@@ -12,6 +13,7 @@ namespace {
 
 // batch_ is freed after use instead of being reused if it has grown beyond this size.
 constexpr size_t kBatchBytesKept = size_t{4} << 20;
+constexpr auto kStatsPatience = std::chrono::milliseconds(200);
 
 }  // namespace
 
@@ -32,6 +34,20 @@ Result<std::unique_ptr<LogStorage>> LogStorage::Open(std::unique_ptr<storage::Ba
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<LogStorage> log, Open(backend.get(), options));
   log->owned_ = std::move(backend);
   return log;
+}
+
+storage::Stats LogStorage::GetStats() const {
+  MutexLock lock(stats_mu_);
+  if (measuring_ || !stats_thread_.Start().ok()) return stats_;
+  measuring_ = stats_thread_.Post([this] {
+    const storage::Stats stats = backend_->GetStats();
+    MutexLock done(stats_mu_);
+    stats_ = stats;
+    measuring_ = false;
+    measured_.NotifyAll();
+  });
+  measured_.WaitFor(stats_mu_, kStatsPatience);
+  return stats_;
 }
 
 Status LogStorage::Recover(LogState* state) {

@@ -8,6 +8,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/mutex.h"
+#include "base/runtime/service.h"
 #include "raft/log/durable_log.h"
 #include "storage/kv/backend.h"
 
@@ -32,10 +34,14 @@ class LogStorage final : public DurableLog {
   static Result<std::unique_ptr<LogStorage>> Open(std::unique_ptr<storage::Backend> backend,
                                                   const LogStorageOptions& options = {});
 
+  // Any write may fill a memtable, or queue behind a sync.
+  bool WriteMayWait(uint64_t /*bytes*/) const override { return true; }
   Status Sync() override { return backend_->Sync(); }
   Status ReleaseSpace() override { return backend_->Flush(); }
   Status ReleaseAllSpace() override { return backend_->Compact(); }
-  storage::Stats GetStats() const override { return backend_->GetStats(); }
+  // The backends wait for their disk to give their figures. So another thread asks them, and this
+  // returns the previous figures unless they answer promptly.
+  storage::Stats GetStats() const override KIWI_EXCLUDES(stats_mu_);
   std::string_view EngineName() const override { return backend_->Name(); }
 
  private:
@@ -65,6 +71,12 @@ class LogStorage final : public DurableLog {
 
   // Reused to avoid allocations. Only the mutating thread uses it.
   std::unique_ptr<storage::WriteBatch> batch_;
+
+  mutable Mutex stats_mu_;
+  mutable CondVar measured_;
+  mutable bool measuring_ KIWI_GUARDED_BY(stats_mu_) = false;
+  mutable storage::Stats stats_ KIWI_GUARDED_BY(stats_mu_);
+  mutable runtime::Service stats_thread_{"kiwi-log-stats"};
 };
 
 }  // namespace kiwi::raft

@@ -65,6 +65,16 @@ std::shared_ptr<storage::SectorWriter> SegmentLog::writer() const {
   return writer_;
 }
 
+bool SegmentLog::WriteMayWait(uint64_t bytes) const {
+  bytes += storage::kBlockBytes;  // The frame's head and its records.
+  {
+    MutexLock lock(places_mu_);
+    if (full_.size() >= kFullMax) return true;
+    if (bytes <= writer_->capacity() - writer_->position()) return false;
+  }
+  return 2 * bytes > options_.segment_bytes || pool_.free_bytes() == 0;
+}
+
 Status SegmentLog::Sync() {
   if (!failure_.ok()) return failure_.Get();
   Writers unsynced;

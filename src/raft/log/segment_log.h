@@ -55,6 +55,7 @@ class SegmentLog final : public DurableLog {
   static Result<std::unique_ptr<SegmentLog>> Open(const SegmentLogOptions& options);
   ~SegmentLog() override;
 
+  bool WriteMayWait(uint64_t bytes) const override;
   Status Sync() override;
   Status ReleaseSpace() override { return pool_.Settle(); }
   Status ReleaseAllSpace() override;

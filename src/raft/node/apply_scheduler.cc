@@ -1,5 +1,6 @@
 #include "raft/node/apply_scheduler.h"
 
+#include <algorithm>
 #include <limits>
 #include <optional>
 #include <span>
@@ -58,8 +59,7 @@ void AbandonProposals(const Committed& committed) {
 
 Status ApplyScheduler::Open() {
   MutexLock lock(mu_);
-  tracker_ = PoisonTracker(options_.last_run, parts_.applied->index(), parts_.log->LastIndex(),
-                           !parts_.driver->log_maybe_truncated());
+  tracker_ = PoisonTracker(options_.last_run, parts_.applied->index());
   return StoreMark();
 }
 
@@ -257,15 +257,13 @@ bool ApplyScheduler::Prepare(MayBlock may_block) {
 }
 
 bool ApplyScheduler::MarkDue() const {
-  return !mark_stored_ || tracker_.log_complete() == parts_.driver->log_maybe_truncated();
+  return !mark_stored_ || (tracker_.mark_gives_bound() && parts_.driver->log_maybe_truncated()) ||
+         tracker_.committed_before_start() != parts_.driver->committed_before_start();
 }
 
 Status ApplyScheduler::StoreMark() {
-  if (parts_.driver->log_maybe_truncated()) {
-    if (tracker_.log_complete()) tracker_.OnLogIncomplete();
-  } else if (!tracker_.log_complete()) {
-    tracker_.OnLogComplete(parts_.log->LastIndex());
-  }
+  if (parts_.driver->log_maybe_truncated()) tracker_.DistrustMark();
+  tracker_.OnCommittedBeforeStart(parts_.driver->committed_before_start());
   Status status = parts_.machine->StoreMark(tracker_.rule(parts_.applied->index()));
   mark_stored_ = status.ok();
   parts_.poison->Publish(tracker_, mark_stored_);
@@ -274,13 +272,14 @@ Status ApplyScheduler::StoreMark() {
 
 bool ApplyScheduler::MustReread() const {
   const LogIndex next = parts_.applied->index() + 1;
-  return next <= tracker_.seen() && may_apply() &&
+  return next <= tracker_.seen() && may_apply() && next <= parts_.driver->stored_index() &&
          (applying_.empty() || applying_.front().entry.index != next);
 }
 
 void ApplyScheduler::Reread() {
+  const LogIndex last = std::min(tracker_.seen(), parts_.driver->stored_index());
   Result<std::vector<Entry>> entries =
-      parts_.log->Entries(parts_.applied->index() + 1, tracker_.seen() + 1, kRereadBytes);
+      parts_.log->Entries(parts_.applied->index() + 1, last + 1, kRereadBytes);
   if (!entries.ok()) {
     // kCompacted is not a failure: a snapshot has replaced the entries, and is about to be
     // installed.

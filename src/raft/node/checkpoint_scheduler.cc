@@ -326,6 +326,7 @@ void CheckpointScheduler::Thread() {
       meta = *std::move(frozen);
     }
     callbacks_.sync_log(meta.index);
+    if (stopping_) machine_->CancelCheckpoint();  // The log may lack the checkpoint's entries.
     const int64_t start_ns = clock_->MonotonicNs();
     // A scratch checkpoint never pauses, because the log grows in memory while a member waits.
     Status status = options_.log_on_disk ? RunPaced(meta.index) : machine_->RunCheckpoint({});

@@ -121,6 +121,7 @@ class CheckpointScheduler {
       KIWI_EXCLUDES(mu_);
   // Calls Close, cancels the running checkpoint, and joins the thread.
   void Stop() KIWI_EXCLUDES(mu_);
+  bool stopping() const { return stopping_.load(); }
 
   // --- For the applier only ---
   bool Due(const Growth& growth, LogIndex applied) KIWI_EXCLUDES(mu_);

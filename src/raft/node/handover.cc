@@ -1,12 +1,11 @@
 #include "raft/node/handover.h"
 
 #include <algorithm>
-#include <memory>
-#include <string>
 #include <utility>
 
 #include "base/log.h"
 #include "base/runtime/runtime.h"
+#include "raft/core/quorum.h"
 
 namespace kiwi::raft {
 
@@ -42,8 +41,6 @@ SlowDiskDetector::Verdict SlowDiskDetector::Observe(const Sample& sample) {
 
 namespace {
 
-// The leader probes its disk once proposals have waited this long without a new entry.
-constexpr int64_t kProbeAfterNs = 250'000'000;
 // Minimum intervals before a node that has handed over for a slow or a full disk does so again.
 // Disks that all stall in turn would otherwise pass the leadership round forever.
 constexpr int64_t kSlowCooldownNs = 600'000'000'000;
@@ -75,6 +72,12 @@ Matches MatchesOf(const Core& core) {
   return matches;
 }
 
+// The core tells `target` to campaign only once that has stored the whole log.
+Status TransferAfterEmptyEntry(Core& core, NodeId target) {
+  if (target != core.id() && IsVoter(core.membership(), target)) (void)core.Propose(nullptr);
+  return core.TransferLeadership(target);
+}
+
 }  // namespace
 
 // Prefers the longest log, but avoids a node that has just restarted. Cluster clients reconnect to
@@ -102,7 +105,7 @@ Status Handover::Transfer(NodeId target) {
   Status status(StatusCode::kUnavailable, "no other voter is reachable");
   driver_->Update([&](Core& core) {
     if (target == kNoNode) target = ChooseSuccessor(core);
-    if (target != kNoNode) status = core.TransferLeadership(target);
+    if (target != kNoNode) status = TransferAfterEmptyEntry(core, target);
   });
   return status;
 }
@@ -115,7 +118,7 @@ void Handover::StepDown(int64_t timeout_ms) {
       if (peer.id == target && MayTakeOver(peer)) return;
     }
     target = ChooseSuccessor(core);
-    if (target != kNoNode) (void)core.TransferLeadership(target);
+    if (target != kNoNode) (void)TransferAfterEmptyEntry(core, target);
   };
   const bool ended = runtime::System().After(timeout_ms * 1ms).Poll([&] {
     if (!leads()) return true;
@@ -138,38 +141,25 @@ void Handover::Tick(bool short_of_space) {
   driver_->Update([&](Core& core) {
     if (core.role() != Role::kLeader || core.votes_alone()) return;
     const int64_t now_ns = clock_->MonotonicNs();
-    if (watch_.term != core.term()) watch_ = {.term = core.term(), .progress_ns = now_ns};
+    if (watch_.term != core.term()) watch_ = {.term = core.term()};
     for (const Core::PeerProgress& peer : core.GetProgress()) {
       if (peer.unreachable) unreachable_ns_[peer.id] = now_ns;
     }
-    ProbeIfStalled(core, now_ns);
     CheckDisk(core, now_ns, short_of_space);
     RegainLease(core, now_ns);
   });
 }
 
 void Handover::RegainLease(Core& core, int64_t now_ns) {
-  // A node that cannot store its vote would lose the election.
-  if (!core.lease_forfeited() || driver_->storage_failed())
+  // The election needs this node's disk, and those of a quorum.
+  if (!core.lease_forfeited() || driver_->storage_failed() || progress_->disk_stalled() ||
+      progress_->writes_stalled())
     return watch_.lease_forfeited_ns.reset();
   if (!watch_.lease_forfeited_ns) watch_.lease_forfeited_ns = now_ns;
   if (now_ns - *watch_.lease_forfeited_ns < kRenewTermAfterNs) return;
   core.RenewTerm();
   if (core.term() != watch_.term)
     KIWI_LOG(kInfo, "starting a new term, because a failed transfer has ended this leader's lease");
-}
-
-// Proposes an empty entry if proposals are waiting but the log is not growing. The thread that
-// writes the log may be stuck in I/O that is unrelated to any entry, such as a compaction. The
-// peers can commit the empty entry without this node's disk, which lets SlowDiskDetector notice the
-// hang.
-void Handover::ProbeIfStalled(Core& core, int64_t now_ns) {
-  const bool stalled = core.last_index() == watch_.last_index &&
-                       core.commit_index() == core.last_index() && proposer_->HasWork();
-  if (stalled && now_ns - watch_.progress_ns < kProbeAfterNs) return;
-  if (stalled) (void)core.Propose(std::make_shared<const std::string>());
-  watch_.last_index = core.last_index();
-  watch_.progress_ns = now_ns;
 }
 
 void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
@@ -183,25 +173,30 @@ void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
   const int64_t since_left_ns = left_as_slow_ns_ ? now_ns - *left_as_slow_ns_ : INT64_MAX;
   const bool slow = (verdict == Verdict::kSlow && since_left_ns >= kSlowCooldownNs) ||
                     (short_of_space && since_left_ns >= kFullCooldownNs);
-  if ((!failed && !slow && verdict != Verdict::kHung) || matches.best_voter == kNoNode) return;
-  // Retry a handover only after a pause, and only to a peer that has stored the whole log, since
-  // that shows that the peer's disk works.
-  if (watch_.attempt_ns && (now_ns - *watch_.attempt_ns < options_.storage_retry_ms * 1'000'000 ||
-                            matches.best_match < core.last_index())) {
+  if (matches.best_voter == kNoNode) return;
+  if (watch_.probe == 0) {
+    if (!failed && !slow && verdict != Verdict::kHung) return;
+    if (watch_.attempt_ns && now_ns - *watch_.attempt_ns < options_.storage_retry_ms * kNsPerMs)
+      return;
+    if (const Result<ProposeResult> probe = core.Propose(nullptr); probe.ok())
+      watch_.probe = probe->index;
+    watch_.disk = failed ? "failed" : !slow ? "hung" : short_of_space ? "full" : "slow";
+    watch_.leaving_as_slow = slow && !failed;
     return;
   }
+  if (!watch_.leaving_as_slow && !failed && matches.own_match >= watch_.probe) {
+    watch_.probe = 0;  // The disk works again.
+    return;
+  }
+  if (std::min(core.commit_index(), matches.best_match) < watch_.probe) return;
 
   if (!watch_.attempt_ns) {
     KIWI_LOG(kWarn, "handing over the leadership because of this node's disk disk={} peer={}",
-             failed           ? "failed"
-             : short_of_space ? "full"
-             : slow           ? "slow"
-                              : "hung",
-             matches.best_voter);
+             watch_.disk, matches.best_voter);
   }
   NoteGivingWay();
+  watch_.probe = 0;
   watch_.attempt_ns = now_ns;
-  watch_.leaving_as_slow = slow && !failed;
   (void)core.TransferLeadership(matches.best_voter);
 }
 

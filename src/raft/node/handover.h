@@ -1,17 +1,21 @@
 // Transfers leadership to another voter, either on request or when this node's disk has failed,
 // hangs or is much slower than its peers' disks. Starts a new term after a transfer has failed.
+//
+// Each transfer begins with an empty entry, because only a fresh entry proves that a peer's disk
+// works. An election for which no quorum can store its votes would end the reads as well.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <string_view>
 
 #include "base/clock.h"
 #include "base/status.h"
 #include "raft/core/types.h"
 #include "raft/node/node_options.h"
-#include "raft/node/proposer.h"
+#include "raft/node/progress_watch.h"
 #include "raft/node/raft_driver.h"
 
 namespace kiwi::raft {
@@ -60,8 +64,9 @@ class SlowDiskDetector {
 class Handover {
  public:
   // The collaborators must outlive every call.
-  Handover(const NodeOptions& options, RaftDriver* driver, const Proposer* proposer, Clock* clock)
-      : options_(options), driver_(driver), proposer_(proposer), clock_(clock) {}
+  Handover(const NodeOptions& options, RaftDriver* driver, const ProgressWatch* progress,
+           Clock* clock)
+      : options_(options), driver_(driver), progress_(progress), clock_(clock) {}
 
   // Starts a leadership transfer to `target`. If `target` is kNoNode, picks a voter that is up
   // to date. Thread-safe.
@@ -82,8 +87,8 @@ class Handover {
   struct Watch {
     Term term = 0;
     SlowDiskDetector detector;
-    LogIndex last_index = 0;
-    int64_t progress_ns = 0;  // when the log last grew, or had no work waiting
+    LogIndex probe = 0;     // the empty entry whose commit starts the handover, or 0
+    std::string_view disk;  // the disk's fault when `probe` was appended
     std::optional<int64_t> attempt_ns;
     std::optional<int64_t> lease_forfeited_ns;
     bool leaving_as_slow = false;
@@ -94,11 +99,10 @@ class Handover {
   NodeId ChooseSuccessor(const Core& core) const;
   void CheckDisk(Core& core, int64_t now_ns, bool short_of_space);
   void RegainLease(Core& core, int64_t now_ns);
-  void ProbeIfStalled(Core& core, int64_t now_ns);
 
   const NodeOptions& options_;
   RaftDriver* const driver_;
-  const Proposer* const proposer_;
+  const ProgressWatch* const progress_;
   Clock* const clock_;
   Watch watch_;
   // When each peer was last seen unreachable. Used only within RaftDriver::Update.

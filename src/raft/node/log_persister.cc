@@ -214,6 +214,8 @@ void LogPersister::DelayForGroupCommit() {
 // --- Compaction ---
 
 void LogPersister::AwaitSynced(LogIndex index) {
+  runtime::System().Never().Poll(
+      [&] { return parts_.driver->stored_index() >= index || parts_.checkpoints->stopping(); });
   const auto done = [&] {
     return parts_.writer->synced() >= index || parts_.driver->storage_failed() ||
            parts_.driver->stopping();

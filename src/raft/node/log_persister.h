@@ -128,9 +128,9 @@ class LogPersister {
   // apply the entries that this commits.
   void Flush();
 
-  // Syncs the log up to `index`, whatever the fsync mode, and waits for the sync. `index` must
-  // already be applied. Returns early if the node stops or the log has failed, because a checkpoint
-  // is then the only way to save the data.
+  // Waits until the log has the applied entries up to `index`, unless the checkpoints are stopped.
+  // Then syncs it, whatever the fsync mode. Does not wait for that sync if the node stops or the
+  // log has failed, because a checkpoint is then the only way to save the data.
   void AwaitSynced(LogIndex index);
   // Call once a checkpoint is durable. Records it in the log, and compacts the log up to it unless
   // `keeps_log` is set. If this returns an error, the checkpoint counts as failed.

@@ -102,7 +102,7 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   }
   if (!work.entries.empty()) last = work.entries.back().index;
   const int64_t start_ns = clock_->MonotonicNs();
-  if (sync) write_since_ns_.store(start_ns, std::memory_order_relaxed);
+  write_since_ns_.store(start_ns, std::memory_order_relaxed);
   const Status written = log_->Write(batch);
   write_since_ns_.store(kNotRunning, std::memory_order_relaxed);
   const int64_t ns = clock_->MonotonicNs() - start_ns;

@@ -175,18 +175,27 @@ class LogWriter {
     Wake();
   }
   bool TakeUrgentSync() { return sync_urgent_.exchange(false); }
-  // Returns the index up to which the log is durable.
+  // Returns the index up to which the log is durable. See also RaftDriver::synced_index.
   LogIndex synced() const { return mark_.index(); }
   LogIndex written() const { return mark_.written(); }
   // Notes that opening or resuming the log has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
   FsyncMode mode() const { return mode_; }
-  // Returns how long the oldest running sync has taken so far, or 0 if none runs.
-  int64_t sync_age_ns() const { return std::max(AgeNs(write_since_ns_), AgeNs(sync_since_ns_)); }
-  // Returns true while a sync has taken so long that the disk counts as stalled.
-  bool stalled() const { return sync_age_ns() > kStallNs; }
-  // Returns true if the stalled sync is that of a Write, and not only SyncWritten.
-  bool write_stalled() const { return AgeNs(write_since_ns_) > kStallNs; }
+  // Returns true if Write could wait for the disk even without a sync. For the log's owner only.
+  bool WriteMayWait(const LogWork& work) const {
+    return work.persists() &&
+           log_->WriteMayWait(work.entry_bytes() + work.entries.size() * kEntryOverhead);
+  }
+  // Returns when the oldest running write or sync began, or nullopt if none runs.
+  std::optional<int64_t> busy_since_ns() const {
+    const int64_t since_ns = std::min(write_since_ns_.load(), sync_since_ns_.load());
+    return since_ns == kNotRunning ? std::nullopt : std::optional(since_ns);
+  }
+  // Returns how long that write or sync has taken so far, or 0.
+  int64_t sync_age_ns() const {
+    const std::optional<int64_t> since_ns = busy_since_ns();
+    return since_ns ? clock_->MonotonicNs() - *since_ns : 0;
+  }
   // Returns the duration of the longest write since the last call, including its sync.
   int64_t TakeSlowestNs() { return slowest_ns_.Take(); }
   uint64_t writes() const { return writes_.load(); }
@@ -195,12 +204,6 @@ class LogWriter {
 
  private:
   static constexpr int64_t kNotRunning = INT64_MAX;
-  static constexpr int64_t kStallNs = 2'000'000'000;
-
-  int64_t AgeNs(const std::atomic<int64_t>& since_ns) const {
-    const int64_t since = since_ns.load(std::memory_order_relaxed);
-    return since == kNotRunning ? 0 : clock_->MonotonicNs() - since;
-  }
 
   Storage* const log_;
   Clock* const clock_;
@@ -212,7 +215,7 @@ class LogWriter {
   SyncedMark mark_;
   std::atomic<uint64_t> writes_{0};
   std::atomic<uint64_t> syncs_{0};
-  // When the running Write with a sync began, and the running SyncWritten. They can overlap.
+  // When the running Write began, and the running SyncWritten. They can overlap.
   std::atomic<int64_t> write_since_ns_{kNotRunning};
   std::atomic<int64_t> sync_since_ns_{kNotRunning};
   metrics::Peak slowest_ns_;

@@ -63,6 +63,7 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .proposer = &proposer_,
                          .reads = &reads_,
                          .writer = &writer_,
+                         .progress = &progress_,
                          .schedule_apply = [this](bool fast) { schedule_apply_(fast); },
                          .has_listeners = [this] { return has_listeners_(); },
                          .on_leasing = [this] { tick_thread_.Wake(); },
@@ -89,8 +90,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                             .driver = &driver_,
                             .applier = &applier_,
                             .applied = &applied_}),
-      replicas_(options_, &driver_, &reads_, &writer_, &runtime_),
-      handover_(options_, &driver_, &proposer_, clock) {}
+      replicas_(options_, &driver_, &writer_, &runtime_),
+      handover_(options_, &driver_, &progress_, clock) {}
 
 void Node::SetPeers(Peers* peers) {
   peers_ = peers;
@@ -164,11 +165,34 @@ bool Node::AwaitTick() {
 void Node::RunTicks() {
   while (AwaitTick()) {
     if (driver_.Tick() && options_.log_on_disk) applier_.RequestCheckpoint(MayBlock::kNo);
-    const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
+    ObserveProgress();
+    const bool disk_works = !storage_failed() && !progress_.behind_disk();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
     handover_.Tick(short_of_space());
     poison_.Tick();
   }
+}
+
+void Node::ObserveProgress() {
+  const int64_t now_ns = runtime_.NowNs();
+  const std::optional<int64_t> busy_since_ns = writer_.busy_since_ns();
+  ProgressWatch::Sample sample{
+      .now_ms = now_ns / kNsPerMs,
+      .disk_work = busy_since_ns ? static_cast<uint64_t>(*busy_since_ns) : writer_.writes()};
+  driver_.Inspect([&](const Core& core, const Membership&) {
+    const bool unwritten = core.log().persisted() < core.last_index() && !storage_failed();
+    sample.disk_busy = busy_since_ns || unwritten;
+    sample.waits_for_disk = core.WaitsForDisk();
+    // An election, a failed log and a long command are other outages, with their own answers.
+    const bool uncommitted =
+        core.commit_index() < core.last_index() && core.log().LastTerm() == core.term();
+    sample.writes_wait = (uncommitted || proposer_.HasWork()) && driver_.HearsLeader(now_ns) &&
+                         !storage_failed() && applied_index() >= core.commit_index();
+    sample.commits = core.commit_index() + core.term();
+  });
+  if (sample.disk_busy) tick_thread_.NoteActivity();
+  if (!tick_thread_.Idle()) sample.next_ms = sample.now_ms + options_.core.tick_ms;
+  progress_.Observe(sample);
 }
 
 void Node::StopWithCheckpoint(int64_t patience_ms, FunctionRef<bool()> hurried) {

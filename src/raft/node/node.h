@@ -8,6 +8,7 @@
 //   ReadIndexTracker  decides when reads are linearizable
 //   ReplicaProgress   counts the members that have a write
 //   PoisonResolver    gets the cluster past a record that no node can apply
+//   ProgressWatch     judges whether the log makes progress, here and on a quorum
 //   Handover          passes the leadership on
 //
 // The tick thread and the transport's thread never wait for a write or a sync, so a stalled disk
@@ -34,6 +35,7 @@
 #include "raft/node/log_fetcher.h"
 #include "raft/node/log_persister.h"
 #include "raft/node/poison_resolver.h"
+#include "raft/node/progress_watch.h"
 #include "raft/node/proposer.h"
 #include "raft/node/raft_driver.h"
 #include "raft/node/replica_progress.h"
@@ -208,6 +210,7 @@ class Node {
   ApplyScheduler& applier() { return applier_; }
   CheckpointScheduler& checkpoints() { return checkpoints_; }
   ReplicaProgress& replicas() { return replicas_; }
+  const ProgressWatch& progress() const { return progress_; }
   Handover& handover() { return handover_; }
   PoisonResolver& poison() { return poison_; }
   const PoisonResolver& poison() const { return poison_; }
@@ -217,6 +220,7 @@ class Node {
 
  private:
   void RunTicks();
+  void ObserveProgress();
   // Sleeps for a tick, and watches the read leases meanwhile. An idle node sleeps until the core's
   // next deadline instead. Returns false once the node stops.
   bool AwaitTick();
@@ -231,6 +235,7 @@ class Node {
   std::atomic<bool> stopped_clean_{false};
   std::atomic<bool> cold_store_failed_{false};
   DamageStats damage_;
+  ProgressWatch progress_;
 
   runtime::Runtime runtime_;
   LogFetcher fetcher_;

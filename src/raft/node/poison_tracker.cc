@@ -122,25 +122,23 @@ bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) 
   return leader.applied >= hold.position.index && seen >= leader.applied;
 }
 
-PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
-                             bool log_complete)
+PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied)
     : last_run_(last_run),
+      mark_bound_(last_run.bound),
       seen_index_(applied),
       poison_skip_index_(last_run.poison_skip_index),
       poison_skip_term_(last_run.poison_skip_term),
-      stuck_(last_run.stuck && last_run.position.index > applied) {
-  OnLogComplete(last_index);
-  bound_ = std::min(bound_, last_run.bound);
-  if (!log_complete) OnLogIncomplete();
-}
+      stuck_(last_run.stuck && last_run.position.index > applied) {}
 
 MarkRule PoisonTracker::rule(LogIndex applied) const {
-  MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
+  RecordPosition bound = mark_bound_;
+  if (committed_before_start_ < bound.index) bound = {.index = committed_before_start_ + 1};
+  MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound};
   // The next run stays stuck only if this node has promised. Otherwise a restart retries the
   // record, perhaps with more memory.
   if (!rule.idle.promises()) {
     rule.idle.stuck = false;
-    rule.idle.bound = applied < bound_.index ? bound_ : kNoBound;
+    rule.idle.bound = applied < bound.index ? bound : kNoBound;
   }
   rule.idle.poison_skip_index = poison_skip_index_;
   rule.idle.poison_skip_term = poison_skip_term_;
@@ -179,18 +177,6 @@ void PoisonTracker::OnSnapshot(const SnapshotMeta& meta) {
   seen_term_ = meta.term;
   executed_poison_ = false;
   if (meta.index >= last_run_.position.index) stuck_ = false;
-}
-
-// A node applies only entries that are in its log, so no earlier run can have finished a record
-// after `last_index`.
-void PoisonTracker::OnLogComplete(LogIndex last_index) {
-  log_complete_ = true;
-  bound_ = {.index = last_index + 1};
-}
-
-void PoisonTracker::OnLogIncomplete() {
-  log_complete_ = false;
-  bound_ = kNoBound;
 }
 
 void PoisonTracker::OnRemoved() { removed_ = true; }

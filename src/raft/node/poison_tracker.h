@@ -141,10 +141,8 @@ bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
 class PoisonTracker {
  public:
   PoisonTracker() = default;
-  // `applied` is the state machine's index at start. `log_complete` is false if the log may have
-  // lost entries.
-  PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
-                bool log_complete);
+  // `applied` is the state machine's index at start.
+  PoisonTracker(const ApplyMark& last_run, LogIndex applied);
 
   // Returns the rule that says which mark to store. Call it between entries. The host must store
   // its `idle` mark durably before it applies an entry or sends a report with `promise`. The host
@@ -156,11 +154,12 @@ class PoisonTracker {
   // again.
   bool OnCommitted(const Entry& entry, LogIndex applied);
   void OnSnapshot(const SnapshotMeta& meta);
-  // OnLogComplete and OnLogIncomplete tell the tracker whether the log still has every entry that
-  // this node ever applied. If entries may be missing, an earlier run may have finished any record,
-  // so the node has no proof.
-  void OnLogComplete(LogIndex last_index);
-  void OnLogIncomplete();
+  // Notes that no entry after `index` was committed when this run began, so that no earlier run has
+  // finished one. The end of the log proves no such thing, because a run may apply entries that
+  // never reach its disk.
+  void OnCommittedBeforeStart(LogIndex index) { committed_before_start_ = index; }
+  // Notes that the disk has lost data, so the last run's mark may be outdated and is no proof.
+  void DistrustMark() { mark_bound_ = kNoBound; }
   // Stops applying permanently, because this node was removed. The cluster skips poison records
   // without asking removed nodes, so this node must not execute any later record.
   void OnRemoved();
@@ -171,7 +170,8 @@ class PoisonTracker {
   bool may_apply() const { return !stuck_ && !executed_poison_ && !removed_ && !LooksAhead(); }
   // Returns false if `applied` lies between a poison record and its skip entry.
   bool MayCheckpoint(LogIndex applied) const;
-  bool log_complete() const { return log_complete_; }
+  LogIndex committed_before_start() const { return committed_before_start_; }
+  bool mark_gives_bound() const { return mark_bound_ != kNoBound; }
   LogIndex seen() const { return seen_index_; }
   LogIndex poison_skip_index() const { return poison_skip_index_; }
   // Returns nullopt unless the node is stuck, or has executed a record that the cluster skipped.
@@ -186,8 +186,8 @@ class PoisonTracker {
   void OnPoisonSkip(const Entry& entry, RecordPosition position, LogIndex applied);
 
   ApplyMark last_run_;
-  RecordPosition bound_ = kNoBound;
-  bool log_complete_ = true;
+  RecordPosition mark_bound_ = kNoBound;
+  LogIndex committed_before_start_ = kNoBound.index;
   LogIndex seen_index_ = 0;
   Term seen_term_ = 0;
   LogIndex poison_skip_index_ = 0;

@@ -70,11 +70,10 @@ size_t Proposer::CountAppended() const {
   return tracker_.CountAppended();
 }
 
-Proposer::Flow Proposer::flow() const {
+bool Proposer::AnyWaiting() const {
   MutexLock lock(mu_);
-  return {.waiting = queue_.Has(BulkPolicy()) || tracker_.forwarded_bytes() != 0 ||
-                     tracker_.CountAppended() != 0,
-          .completed = completed_};
+  return queue_.Has(BulkPolicy()) || tracker_.forwarded_bytes() != 0 ||
+         tracker_.CountAppended() != 0;
 }
 
 // --- Batching ---
@@ -337,7 +336,6 @@ std::optional<AppendedEntry> Proposer::OnCommitted(const Entry& entry) {
   std::optional<AppendedEntry> own = tracker_.OnCommitted(entry.term, entry.index, &outcomes);
   Settle(outcomes);
   if (!own) return own;
-  ++completed_;
   own->times.committed = Ticks::Now();
   window_.OnCommitted(static_cast<int64_t>(Ticks::ToNs(own->times.proposed, own->times.committed)),
                       parts_.clock->MonotonicNs());
@@ -364,7 +362,6 @@ Proposal* Proposer::TakeForwarded(uint64_t run_id, uint64_t sequence) {
   if (run_id != run_id_) return nullptr;
   MutexLock lock(mu_);
   leader_disk_failed_since_ns_.reset();
-  ++completed_;
   return tracker_.OnApplying(sequence);
 }
 

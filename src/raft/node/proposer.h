@@ -75,13 +75,9 @@ class Proposer final : public ForwardedProposals {
   LogIndex last_proposed() const { return last_proposed_.load(); }
   size_t forwarded_bytes() const KIWI_EXCLUDES(mu_);
   size_t CountAppended() const KIWI_EXCLUDES(mu_);
-  struct Flow {
-    // A proposal is queued, forwarded or uncommitted. Bulk proposals that are held on purpose do
-    // not count.
-    bool waiting = false;
-    uint64_t completed = 0;  // Rises whenever one of this node's proposals is committed.
-  };
-  Flow flow() const KIWI_EXCLUDES(mu_);
+  // Returns true if a proposal is queued, forwarded or uncommitted. Bulk proposals that are held on
+  // purpose do not count.
+  bool AnyWaiting() const KIWI_EXCLUDES(mu_);
 
   // --- For the driver, under the core's lock ---
   // Turns queued proposals into one entry, or forwards them in one message. Calls must not overlap,
@@ -179,7 +175,6 @@ class Proposer final : public ForwardedProposals {
   // The followers' proposals that wait for memory, oldest first. Their senders' forwarding windows
   // bound them.
   std::vector<RemoteProposal*> held_ KIWI_GUARDED_BY(mu_);
-  uint64_t completed_ KIWI_GUARDED_BY(mu_) = 0;
   Random random_ KIWI_GUARDED_BY(mu_);
   // After a refusal with kBehind, nothing is forwarded until the commit index exceeds this.
   std::optional<LogIndex> behind_at_ KIWI_GUARDED_BY(mu_);

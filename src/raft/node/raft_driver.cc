@@ -14,9 +14,8 @@ namespace {
 
 constexpr uint64_t kTicksBetweenTimeMessages = 5;
 constexpr int64_t kSecondLeaderNoticeNs = 5000 * kNsPerMs;
-// Limits for the entries that a leader sends while they wait for its next log write. Further
-// proposals stay queued, where priorities apply, and then share one entry. Without a limit, the
-// followers would commit ever more entries that a leader with a stalled disk must keep in memory.
+// Limits for the uncommitted entries that a leader sends while they wait for its next log write.
+// Further proposals stay queued, where priorities apply, and then share one entry.
 constexpr size_t kUnwrittenEntriesMax = 8;
 constexpr size_t kUnwrittenBytesMax = 64 << 10;
 
@@ -116,6 +115,8 @@ ClusterStats RaftDriver::stats() const {
 PendingActions RaftDriver::ProcessReady() {
   has_steps_.store(false, std::memory_order_relaxed);
   NoteLogState();
+  // A failed log may need a checkpoint to recover, which cannot begin ahead of it.
+  core_->SetAppliesUnpersisted(options_.log_on_disk && !storage_failed());
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
     // Deliver missed ticks first, so that the lease is checked against the current time.
@@ -285,6 +286,9 @@ void RaftDriver::BroadcastTime() {
 }
 
 void RaftDriver::PublishLease() {
+  stored_index_.store(std::max(stored_index(), core_->StoredCommit()), std::memory_order_release);
+  committed_before_start_.store(core_->committed_before_start().value_or(kNoLimit),
+                                std::memory_order_release);
   parts_.reads->Publish(*core_, tick_base_ns_, !membership_.learners.empty());
 }
 
@@ -318,8 +322,13 @@ bool RaftDriver::Tick() {
       time_message_tick_ = ticks_ + kTicksBetweenTimeMessages;
       BroadcastTime();
     }
+    // The log thread may be waiting for the disk, which the other members do not need.
+    if (peers_ != nullptr && ticks_ > log_turn_tick_ + 1 && !batching_ && HasRoomForEntry() &&
+        parts_.proposer->HasWork())
+      Batch(/*inline_caller=*/false, /*owns_log=*/true);
     actions = ProcessReady();
-    const bool may_catch_up = leader() != kNoNode && !storage_failed() && !parts_.writer->stalled();
+    const bool may_catch_up =
+        leader() != kNoNode && !storage_failed() && !parts_.progress->behind_disk();
     parts_.reads->TakeExpired(may_catch_up, &actions.reads);
   }
   Dispatch(actions);
@@ -453,22 +462,32 @@ bool RaftDriver::Batch(bool inline_caller, bool owns_log) {
     mu_.Lock();
   };
   NoteLeader();
-  return parts_.proposer->Batch(*core_, {.may_append = leading_term_ == core_->term(),
-                                         .inline_caller = inline_caller,
-                                         .owns_log = owns_log,
-                                         .unlocked = unlocked});
+  batching_ = true;
+  const bool done = parts_.proposer->Batch(*core_, {.may_append = leading_term_ == core_->term(),
+                                                    .inline_caller = inline_caller,
+                                                    .owns_log = owns_log,
+                                                    .unlocked = unlocked});
+  batching_ = false;
+  large_batch_waits_ = !done && !owns_log;
+  return done;
+}
+
+bool RaftDriver::HasRoomForEntry() const {
+  if (core_->role() != Role::kLeader) return true;
+  const std::vector<Entry>& unwritten = log_work_.next().entries;
+  const auto first = std::ranges::upper_bound(unwritten, core_->commit_index(), {}, &Entry::index);
+  if (static_cast<size_t>(unwritten.end() - first) >= kUnwrittenEntriesMax) return false;
+  size_t bytes = 0;
+  for (auto entry = first; entry != unwritten.end(); ++entry) bytes += entry->bytes().size();
+  return bytes < kUnwrittenBytesMax;
 }
 
 void RaftDriver::TurnWithoutLog() {
   PendingActions actions;
   {
     MutexLock lock(mu_);
-    const LogWork& next = log_work_.next();
-    const bool has_room =
-        core_->role() != Role::kLeader ||
-        (next.entries.size() < kUnwrittenEntriesMax && next.entry_bytes() < kUnwrittenBytesMax);
-    if (has_room && !owner_batches_)
-      owner_batches_ = !Batch(/*inline_caller=*/true, /*owns_log=*/false);
+    if (!batching_ && !large_batch_waits_ && HasRoomForEntry())
+      Batch(/*inline_caller=*/true, /*owns_log=*/false);
     actions = ProcessReady();
   }
   actions.wake_log = actions.wake_log || parts_.proposer->HasWork();
@@ -482,11 +501,9 @@ LogWork* RaftDriver::TakeLogWork(const WorkLimits& limits) {
   {
     MutexLock lock(mu_);
     bool within_limits = limits.any_work;
-    if (within_limits && limits.writes) {
-      owner_batches_ = true;
+    if (!limits.inline_caller) log_turn_tick_ = ticks_;
+    if (within_limits && limits.writes && !batching_)
       within_limits = Batch(limits.inline_caller, /*owns_log=*/true);
-      owner_batches_ = false;
-    }
     actions = ProcessReady();
     const LogWork& next = log_work_.next();
     if (!limits.writes && next.persists()) within_limits = false;
@@ -503,6 +520,7 @@ LogWork* RaftDriver::TakeLogWork(const WorkLimits& limits) {
 bool RaftDriver::SuitsInlineCaller(const LogWork& work) const {
   // A truncation may wait for the readers of the log.
   return work.entry_bytes() < kInlineWriteBytesMax && !work.must_sync &&
+         !parts_.writer->WriteMayWait(work) &&
          (work.entries.empty() || work.entries.front().index > parts_.writer->written());
 }
 

@@ -6,6 +6,7 @@
 // stalled disk delays no heartbeats. LogFetcher moves long reads to another thread.
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <cstdint>
 #include <deque>
@@ -26,6 +27,7 @@
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
+#include "raft/node/progress_watch.h"
 #include "raft/node/proposer.h"
 #include "raft/node/read_queue.h"
 #include "raft/node/state_machine.h"
@@ -67,6 +69,7 @@ class RaftDriver {
     Proposer* proposer = nullptr;
     ReadIndexTracker* reads = nullptr;
     LogWriter* writer = nullptr;
+    const ProgressWatch* progress = nullptr;
     // Asks another thread to apply committed entries. A net loop may do so if they are `fast`.
     std::function<void(bool fast)> schedule_apply;
     // Returns true if a client waits for the writes of others. Called under the driver's lock.
@@ -121,8 +124,9 @@ class RaftDriver {
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
 
   // --- Inputs of the core ---
-  // Passes the due ticks to the core. Returns true if a checkpoint must be written because a
-  // follower needs a newer snapshot, but only once for each needed index.
+  // Passes the due ticks to the core, and batches the proposals for which the log thread has no
+  // time. Returns true if a checkpoint must be written because a follower needs a newer snapshot,
+  // but only once for each needed index.
   bool Tick() KIWI_EXCLUDES(mu_);
   // Returns the time until Tick is due, which holds as long as Parts::on_activity is not called.
   int64_t NsUntilDeadline() const KIWI_EXCLUDES(mu_);
@@ -169,6 +173,16 @@ class RaftDriver {
   void OnPersisted(LogWork& work, bool caller_applies) KIWI_EXCLUDES(mu_);
 
   // --- Health of the log ---
+  // Return the index up to which this node's own log has the committed entries, written or synced.
+  // The applied index may be higher. Neither value ever falls.
+  LogIndex stored_index() const { return stored_index_.load(std::memory_order_acquire); }
+  LogIndex synced_index() const {
+    // Read this first. Until it covers an index, the writer may count a replaced entry there.
+    const LogIndex stored = stored_index();
+    return std::min(stored, parts_.writer->synced());
+  }
+  // Returns Core::committed_before_start, or kNoLimit while that is unknown.
+  LogIndex committed_before_start() const { return committed_before_start_.load(); }
   // An error makes the node refuse writes, and an ok status makes it accept them again.
   void SetStorageStatus(const Status& status) KIWI_EXCLUDES(mu_);
   Status storage_status() const KIWI_EXCLUDES(mu_);
@@ -205,6 +219,7 @@ class RaftDriver {
   // Sends the messages, and clears the vector.
   void Send(std::vector<Message>& messages) KIWI_REQUIRES(mu_);
   bool Batch(bool inline_caller, bool owns_log) KIWI_REQUIRES(mu_);
+  bool HasRoomForEntry() const KIWI_REQUIRES(mu_);
   bool SuitsInlineCaller(const LogWork& work) const;
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
@@ -229,6 +244,8 @@ class RaftDriver {
   std::atomic<bool> has_committed_{false};
   std::atomic<bool> storage_failed_{false};
   std::atomic<bool> log_maybe_truncated_{false};
+  std::atomic<LogIndex> stored_index_{0};
+  std::atomic<LogIndex> committed_before_start_{kNoLimit};
   std::atomic<NodeId> leader_{kNoNode};
   std::atomic<int64_t> fail_fast_at_ns_{INT64_MAX};
   metrics::Peak slowest_commit_ns_;
@@ -238,9 +255,11 @@ class RaftDriver {
   Membership membership_ KIWI_GUARDED_BY(mu_);
   Ready ready_ KIWI_GUARDED_BY(mu_);  // Empty except in TakeReady.
   LogWorkBuilder log_work_ KIWI_GUARDED_BY(mu_);
-  // True while the log's owner builds a batch, for which it may release mu_, and while a large
-  // batch waits for it. No other thread may begin a batch then.
-  bool owner_batches_ KIWI_GUARDED_BY(mu_) = false;
+  // True while a thread builds a batch, for which it may release mu_. No other may begin one then.
+  bool batching_ KIWI_GUARDED_BY(mu_) = false;
+  // True while a large batch waits for a thread that may copy it.
+  bool large_batch_waits_ KIWI_GUARDED_BY(mu_) = false;
+  uint64_t log_turn_tick_ KIWI_GUARDED_BY(mu_) = 0;  // when the log thread last took work
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
   // The snapshot's data, set only during OfferSnapshot.
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);

@@ -44,9 +44,7 @@ void ReplicaProgress::AskWritten(LogIndex wanted) {
   for (const NodeId id : Lacking(&LogProgress::written, wanted)) peers_->AskSynced(id, 0);
 }
 
-LogIndex ReplicaProgress::OwnWrittenIndex() const {
-  return std::min(writer_->written(), reads_->commit_index());
-}
+LogIndex ReplicaProgress::OwnWrittenIndex() const { return driver_->stored_index(); }
 
 std::vector<NodeId> ReplicaProgress::OtherMembers() const {
   std::vector<NodeId> others;
@@ -91,8 +89,7 @@ void ReplicaProgress::AskSynced(LogIndex wanted) {
 
 LogIndex ReplicaProgress::OwnSyncedIndex(LogIndex wanted) {
   if (!log_on_disk()) return 0;
-  // Count only committed entries, because an uncommitted one may still be replaced.
-  const LogIndex index = std::min(writer_->synced(), reads_->commit_index());
+  const LogIndex index = driver_->synced_index();
   if (index < wanted) writer_->WantSync();
   return index;
 }

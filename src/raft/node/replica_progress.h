@@ -14,7 +14,6 @@
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
 #include "raft/node/raft_driver.h"
-#include "raft/node/read_queue.h"
 
 namespace kiwi::raft {
 
@@ -52,9 +51,9 @@ struct ReplicaGoal {
 class ReplicaProgress {
  public:
   // The collaborators must outlive every call.
-  ReplicaProgress(const NodeOptions& options, const RaftDriver* driver,
-                  const ReadIndexTracker* reads, LogWriter* writer, runtime::Runtime* runtime)
-      : options_(options), driver_(driver), reads_(reads), writer_(writer), runtime_(runtime) {}
+  ReplicaProgress(const NodeOptions& options, const RaftDriver* driver, LogWriter* writer,
+                  runtime::Runtime* runtime)
+      : options_(options), driver_(driver), writer_(writer), runtime_(runtime) {}
   // Call before the node starts.
   void SetPeers(Peers* peers) { peers_ = peers; }
 
@@ -104,7 +103,6 @@ class ReplicaProgress {
 
   const NodeOptions& options_;
   const RaftDriver* const driver_;
-  const ReadIndexTracker* const reads_;
   LogWriter* const writer_;
   runtime::Runtime* const runtime_;
   Peers* peers_ = nullptr;

@@ -30,26 +30,28 @@ bool Breaker::Ask(Circuit circuit, Priority level, WatchedBatch& batch) {
   if (batch.probe_[circuit] != 0) return true;
   CircuitBreaker::Admission admission;
   const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;
+  FollowLog(now_ms);  // The node may have been ready again since the last Tick.
   Update(circuit,
          [&](CircuitBreaker& c) { admission = c.Admit(level, /*may_probe=*/true, now_ms); });
   batch.probe_[circuit] = admission.probe;
-  if (admission.verdict != CircuitBreaker::Verdict::kRefused) return true;
-  MutexLock lock(mu_);
-  return batch.connected_ms_ < opened_ms_[circuit][static_cast<size_t>(level)] &&
-         log_.serves_queues();
+  return admission.verdict != CircuitBreaker::Verdict::kRefused;
+}
+
+void Breaker::FollowLog(int64_t now_ms) {
+  Update(Circuit::kLog, [&](CircuitBreaker& c) {
+    const bool stalled = log_.stalled();
+    const bool down = stalled || log_.failed();
+    if (log_down_.exchange(down) && !down) c.Close(now_ms);
+    if (stalled) c.HoldOpen(now_ms);
+  });
 }
 
 void Breaker::Tick(int64_t now_ns) {
   (void)WasLeaderlessSince(now_ns, now_ns);
-  const bool stalled = log_.stalled();
-  for (const Circuit circuit : kCircuits) {
-    Update(circuit, [&](CircuitBreaker& c) {
-      if (stalled && circuit == Circuit::kLog) return c.HoldOpen(now_ns / kNsPerMs);
-      c.Tick(now_ns / kNsPerMs);
-    });
-  }
-  if (const scheduler::PrioritySet opened = to_shed_.exchange(0);
-      opened != 0 && !log_.serves_queues())
+  FollowLog(now_ns / kNsPerMs);
+  for (const Circuit circuit : kCircuits)
+    Update(circuit, [&](CircuitBreaker& c) { c.Tick(now_ns / kNsPerMs); });
+  if (const scheduler::PrioritySet opened = to_shed_.exchange(0); opened != 0)
     log_.shed(static_cast<Priority>(std::countr_zero(opened)));
 }
 
@@ -75,8 +77,6 @@ void Breaker::Update(Circuit circuit, const std::function<void(CircuitBreaker&)>
         BreakerStateName(t.to), BreakerCauseName(t.cause), t.failures, t.requests);
     transitions_.push_back({t, circuit});
     if (transitions_.size() > CircuitBreaker::kHistory) transitions_.pop_front();
-    if (t.from == BreakerState::kClosed)
-      opened_ms_[circuit][static_cast<size_t>(t.level)] = t.at_ms;
     if (t.to == BreakerState::kOpen && circuit == Circuit::kLog) to_shed_ |= SetOf(t.level);
   }
   scheduler::PrioritySet not_closed = 0;

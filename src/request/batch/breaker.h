@@ -69,7 +69,6 @@ struct BreakerStatus {
 // them. Times are monotonic.
 class WatchedBatch {
  public:
-  void SetConnected(int64_t at_ms) { connected_ms_ = at_ms; }  // Call before the first pass.
   void BeginWait(Circuit circuit, int64_t now_ns) {
     since_ns_[circuit].store(now_ns, std::memory_order_relaxed);
   }
@@ -103,7 +102,6 @@ class WatchedBatch {
   ByCircuit<Ended> ended_;
   ByCircuit<std::atomic<uint64_t>> probe_;  // Not 0 if a half-open circuit let the batch through.
   bool storage_failed_ = false;
-  int64_t connected_ms_ = 0;
   // Only the session's loop uses the rest.
   WatchedBatch* older_ = nullptr;  // Null while the batch is not in the list of its watch.
   WatchedBatch* newer_ = nullptr;
@@ -116,17 +114,15 @@ class Breaker {
  public:
   // The breaker's access to the log. None of the functions may block.
   struct Log {
-    // Waits during a failover do not count, because an election delays them without any overload.
+    // Waits do not count if this is false meanwhile, because an election or a pause of the process
+    // delays them without any overload.
     std::function<bool(int64_t now_ns)> has_leader = [](int64_t) { return true; };
-    std::function<bool()> stalled = [] { return false; };  // Holds the log's circuits open.
+    // A stall holds the log's circuits open. They close as soon as a stall or a failure has ended.
+    std::function<bool()> stalled = [] { return false; };
+    std::function<bool()> failed = [] { return false; };
     // Fails the queued writes of this priority and below. Called after a circuit of the log has
     // opened.
     std::function<void(scheduler::Priority)> shed = [](scheduler::Priority) {};
-    // True if clients use blocking commands. The workers of job queues exit at an error, and may
-    // lose the job that they hold. Not all of their connections can be recognized, but they wait
-    // without a timeout, whereas clients with one reconnect. So circuits then refuse only the
-    // connections that were made after they opened, and shed nothing.
-    std::function<bool()> serves_queues = [] { return false; };
   };
 
   Breaker(const BreakerSettings& settings, Log log);
@@ -153,6 +149,7 @@ class Breaker {
   // Calls `change` for the circuit under the lock, and then acts on its transitions.
   void Update(Circuit circuit, const std::function<void(scheduler::CircuitBreaker&)>& change)
       KIWI_EXCLUDES(mu_);
+  void FollowLog(int64_t now_ms) KIWI_EXCLUDES(mu_);
   void Tick(int64_t now_ns) KIWI_EXCLUDES(mu_);
   bool WasLeaderlessSince(int64_t since_ns, int64_t now_ns);
   int64_t timeout_ns(scheduler::Priority level) const {
@@ -164,14 +161,13 @@ class Breaker {
   // The log's circuits that have opened since Tick.
   std::atomic<scheduler::PrioritySet> to_shed_{0};
   std::atomic<int64_t> leaderless_ns_{0};
+  std::atomic<bool> log_down_{false};  // Written under mu_.
   std::array<std::atomic<int64_t>, scheduler::kPriorityCount> timeout_ns_{};
   std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> refused_{};
 
   mutable Mutex mu_;
   ByCircuit<scheduler::CircuitBreaker> circuits_ KIWI_GUARDED_BY(mu_);
   std::deque<BreakerStatus::Transition> transitions_ KIWI_GUARDED_BY(mu_);
-  // When each circuit last ceased to be closed, by priority.
-  ByCircuit<std::array<int64_t, scheduler::kPriorityCount>> opened_ms_ KIWI_GUARDED_BY(mu_);
 };
 
 // Counts the waits of one net loop's batches. A wait fails as soon as it exceeds its priority's

@@ -18,7 +18,7 @@ import pytest
 from testing.cluster import STEADY, join
 from testing.exposition import get, scrape, value
 from testing.leases import Holder, Renewer
-from testing.resp import encode, error_of, ok
+from testing.resp import encode, error_of, ok, unanswered
 from testing.server import FAULTS
 from testing.shards import ENDED, key_slot, migrate_command, migrations
 from testing.wait import wait_until
@@ -150,20 +150,20 @@ def test_a_write_leaves_the_other_slots_of_its_stripe_readable(start_cluster):
 
 
 def test_a_leader_that_lags_behind_its_commits_reads_unmarked_keys(start_cluster):
-    """The followers commit the write, and the leader applies it only after its own slow sync."""
-    cluster = start_cluster(DURABLE | FAULTS)
+    """The write is committed at once, but takes long to apply."""
+    leader = start_cluster(DURABLE).leader()
+    members = 50_000
+    assert leader.command("SADD", "large", *(f"m{i}" for i in range(members))) == members
 
     def attempt(key):
-        leader, follower = cluster.leader(), cluster.followers()[0]
-        with leader.client() as reader:
-            ok(reader.command("SET", key, "old"))
-            ok(reader.command("FAULT.INJECT", "slow-disk", 300))
-            ok(follower.command("SET", key, "new"))
-            replies = reader.pipeline([("GET", "unwritten"), ("CLIENT", "CONSISTENCY", "ANY"), ("GET", key),
-                                       ("CLIENT", "CONSISTENCY", "LINEARIZABLE"), ("GET", key)])
-            ok(reader.command("FAULT.CLEAR"))
-        assert replies[-1] == b"new"
-        return replies[2] == b"old"
+        with leader.client() as writer, leader.client() as reader:
+            last_index = leader.status()["last_index"]
+            writer.send(encode("ZUNIONSTORE", key, 1, "large"))
+            wait_until("the write is committed", lambda: leader.status()["commit_index"] > last_index, pause=0)
+            assert reader.command("GET", "unwritten:" + key) is None
+            overtaken = unanswered(writer)
+            assert reader.command("ZCARD", key) == members and writer.read() == members
+        return overtaken
 
     repeat("the first read has not waited for the write", attempt)
 

@@ -2,7 +2,7 @@
 import pytest
 
 from testing.cluster import STEADY
-from testing.resp import encode, ok, unanswered
+from testing.resp import encode, ok
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -17,5 +17,5 @@ def test_a_running_sync_does_not_hold_back_the_next_write(start_cluster, role):
     for key, writer in writers.items():
         writer.send(encode("SET", key, "new"))
         wait_until(f"the other nodes commit the {key} write", lambda: observer.command("GET", key) == b"new", 30)
-    assert all(map(unanswered, writers.values())), "a node applies only the entries in its own log"
+    assert [writer.read() for writer in writers.values()] == ["OK"] * 3
     stalled.kill()

@@ -28,7 +28,7 @@ IMPORT_FILES, = headings(GUIDES / "migrate.md", "Import files")
 TOUR = section(GUIDES / "start.md", "Try each feature")
 # These commands are repeated until they print the expected output.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
-         "kiwi-ctl --node 127.0.0.1:7001 trace", "redis-cli -p 7002 raft.status", "sleep 3; redis-cli", "tail")
+         "kiwi-ctl --node 127.0.0.1:7001 trace", "redis-cli -p 7002 raft.status", "tail")
 WITH_OWN_CLUSTER = ("cache.md", "shards.md", "start.md")
 SECONDS = 60
 FUNCTION = "#!lua name=one\nredis.register_function('f', function() return 1 end)"

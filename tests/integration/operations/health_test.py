@@ -12,7 +12,7 @@ import time
 import pytest
 
 from testing import certificates, paths
-from testing.cluster import STEADY, Cluster, create, wait_condition, wait_state
+from testing.cluster import ELECTION, STEADY, Cluster, create, wait_condition, wait_state
 from testing.ctl import ctl, refusal, succeeded
 from testing.exposition import probe, scrape
 from testing.ports import free_port
@@ -25,7 +25,7 @@ from testing.wait import join_all, wait_until
 
 WARNING, DEGRADED, UNAVAILABLE = "warning", "degraded", "unavailable"
 READY, UNREADY = True, False
-# The severity of each condition that this file provokes, and whether the node stays ready.
+# The severity of each condition that this file provokes, and whether the node stays ready if no member does better.
 KINDS = {
     "archive-behind": (DEGRADED, READY),
     "busy": (UNAVAILABLE, UNREADY),
@@ -43,7 +43,7 @@ KINDS = {
     "hidden-databases": (DEGRADED, READY),
     "lagging": (DEGRADED, READY),
     "loading": (UNAVAILABLE, UNREADY),
-    "log-full": (UNAVAILABLE, UNREADY),
+    "log-full": (UNAVAILABLE, READY),
     "maxclients": (DEGRADED, READY),
     "maxmemory": (DEGRADED, READY),
     "member-behind": (DEGRADED, READY),
@@ -61,11 +61,11 @@ KINDS = {
     "shard-not-archived": (DEGRADED, READY),
     "shutting-down": (UNAVAILABLE, UNREADY),
     "slow-script": (UNAVAILABLE, READY),
-    "storage-failed": (UNAVAILABLE, UNREADY),
+    "storage-failed": (UNAVAILABLE, READY),
     "threads-stalled": (UNAVAILABLE, UNREADY),
-    "too-few-replicas": (UNAVAILABLE, UNREADY),
+    "too-few-replicas": (UNAVAILABLE, READY),
     "too-few-voters": (DEGRADED, READY),
-    "writes-stalled": (UNAVAILABLE, UNREADY),
+    "writes-stalled": (UNAVAILABLE, READY),
 }
 # The tests of other features provoke the remaining conditions.
 ELSEWHERE = {
@@ -554,13 +554,13 @@ def test_writes_that_stall_without_a_known_cause_are_reported(cluster):
 
 @pytest.mark.slow
 def test_a_member_that_lags_is_degraded(start_cluster):
-    """With the default wait, the member would refuse reads while its disk stalls, and so be unavailable."""
-    cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 15_000}, metrics=True)
+    """With the default waits, the member would refuse reads behind its slow link, and so be unavailable."""
+    cluster = start_cluster(FAULTS | {ELECTION: 15_000, "raft.leader-wait-ms": 15_000}, metrics=True)
     await_healthy(*cluster.servers)
     leader, (node, _) = cluster.leader(), cluster.followers()
-    ok(node.command("FAULT.INJECT", "slow-disk", 5500))
-    with repeating(lambda: ok(leader.command("INCR", "n")) and time.sleep(0.05)):
-        shown(node, "lagging")
+    for source, target in ((node, leader), (leader, node)):
+        ok(node.command("FAULT.INJECT", "delay", 2700, "FROM", source.id, "TO", target.id))
+    shown(node, "lagging")
     ok(node.command("FAULT.CLEAR"))
     ended(node, "lagging")
 

@@ -215,16 +215,6 @@ def test_an_open_log_circuit_refuses_only_writes(start_node):
     queued.close()
 
 
-@pytest.mark.slow
-def test_beside_job_queues_only_new_connections_are_refused(start_node):
-    node = start_node(BREAKER | FAULTS | {"runtime.breaker.open-ms": 3600000})
-    operator, worker = node.client(), at_priority(node, "low")
-    assert operator.command("BLPOP", "jobs", 0.01) is None
-    open_low(node, operator)
-    assert worker.command("SET", "unacknowledged", 1) == "OK"
-    assert refused(at_priority(node, "low").command("SET", "k", 1), "low")
-
-
 def test_intentional_waits_are_not_failures(start_node):
     """WAIT, DEBUG SLEEP and CLIENT PAUSE exceed every timeout, and open no breaker."""
     # The concurrent writes must stay far below the limits, and the three commands far above them.
@@ -355,21 +345,6 @@ def test_an_open_log_circuit_refuses_reads_that_must_delete_an_expired_key(start
     assert client.command("GET", "k") == b"1"
     assert client.command("FAULT.CLEAR", fault) == 1
     wait_until("the key is gone", lambda: client.command("GET", "session") is None)
-
-
-@pytest.mark.parametrize("fsync", ["always", "everysec"])
-def test_a_follower_whose_disk_hangs_refuses_reads_that_it_cannot_serve(start_cluster, fsync):
-    cluster = start_cluster(REAL_FAULTS | {"raft.leader-wait-ms": 2000, "raft.fsync": fsync})
-    leader, follower = cluster.wait_serving(), cluster.followers()[0]
-    # A node that is catching up would let the read wait for longer than the fault lasts.
-    operator = follower.client()
-    operator.command("FAULT.INJECT", "slow-disk", 30_000)
-    ok(leader.command("SET", "k", 0))
-    wait_condition(follower, "disk-stalled")
-    ok(leader.command("SET", "k", 1))
-    assert str(follower.command("GET", "k")).startswith("LOADING")
-    operator.command("FAULT.CLEAR")
-    wait_until("it has caught up", lambda: follower.command("GET", "k") == b"1")
 
 
 @pytest.mark.parametrize("event", ["kill", "pause", "stop"])

@@ -296,12 +296,13 @@ void Simulation::Pump(Node& node) {
   ScheduleFetch(node);
 }
 
-// Checks that entries handed out for applying are durable on this node.
+// Checks that a membership change is durable on this node before it is applied.
 void Simulation::CheckHandedOut(Node& node, const Ready& ready) {
   for (const Entry& e : ready.committed_entries) {
-    const auto term = node.log->TermAt(e.index);
-    if (!term.ok() || *term != e.term) {
-      throw Violation("durability: node " + std::to_string(node.id) + " applies entry " +
+    if (node.log->Has(e.index, e.term)) continue;
+    ++report_.applied_before_durable;
+    if (e.type == raft::EntryType::kConfChange) {
+      throw Violation("durability: node " + std::to_string(node.id) + " applies the change " +
                       std::to_string(e.index) + " before it is durable");
     }
   }
@@ -485,10 +486,18 @@ void Simulation::CheckDigest(const Node& node) {
 
 void Simulation::OnCheckpointed(Node& node) {
   if (!node.checkpoint_meta) return;
+  if (node.raw->StoredCommit() < node.checkpoint_meta->index) {
+    ++report_.checkpoints_delayed;
+    return Schedule(1000, EventKind::kCheckpointed, static_cast<uint32_t>(node.id - 1));
+  }
   node.log->SetSnapshotBusy(false);
   const raft::SnapshotMeta meta = *node.checkpoint_meta;
   node.checkpoint_meta.reset();
   if (meta.index <= node.log->snapshot().index) return;
+  if (!node.log->Has(meta.index, meta.term)) {
+    throw Violation("durability: the checkpoint of node " + std::to_string(node.id) + " at " +
+                    std::to_string(meta.index) + " is ahead of its durable log");
+  }
   ++report_.checkpoints;
   if (node.full_disk_until > now_) {
     ++report_.full_disks;

@@ -312,8 +312,8 @@ void Simulation::ChangeMembership() {
 
 void Simulation::TakeCheckpoint(Node& node) {
   if (node.checkpoint_meta || node.machine.applied <= node.log->snapshot().index) return;
-  const auto term = node.log->TermAt(node.machine.applied);
-  if (!term.ok()) return;
+  const std::optional<raft::Term> term = node.raw->log().TermAt(node.machine.applied);
+  if (!term) return;
   node.checkpoint = std::make_shared<const Machine>(node.machine);
   node.checkpoint_meta = {node.machine.applied, *term, node.raw->membership()};
   node.log->SetSnapshotBusy(true);

@@ -108,8 +108,8 @@ class PoisonSimulation {
     node.last_applied = 0;
     node.to_skip.clear();
     node.reports.clear();
-    node.tracker =
-        raft::PoisonTracker(node.mark, node.state.applied, node.last_index, !node.recovering);
+    node.tracker = raft::PoisonTracker(node.mark, node.state.applied);
+    if (node.recovering) node.tracker.DistrustMark();
     StoreMark(node);
   }
 
@@ -248,17 +248,17 @@ class PoisonSimulation {
   void Replicate(Node& node) {
     if (!IsMember(node) && random_.OneIn(8)) return Stop(node);
     node.last_index = log_.size();
-    if (node.recovering && random_.OneIn(10)) {
-      node.recovering = false;
-      node.tracker.OnLogComplete(node.last_index);
-      StoreMark(node);
-    }
+    if (random_.OneIn(10)) node.recovering = false;
     const auto holds_all = [this](raft::NodeId id) {
       return nodes_[id - 1].last_index == log_.size();
     };
     const auto holders = static_cast<size_t>(std::ranges::count_if(membership_.voters, holds_all));
     if (2 * holders <= membership_.voters.size()) return;
     commit_ = log_.size();
+    if (node.tracker.committed_before_start() == raft::kNoBound.index) {  // Its first read.
+      node.tracker.OnCommittedBeforeStart(commit_);
+      StoreMark(node);
+    }
     if (removal_ == 0) return;
     const raft::NodeId removed = At(std::exchange(removal_, 0)).removed;
     std::erase(membership_.voters, removed);

@@ -51,6 +51,8 @@ namespace kiwi::sim {
   X(leader_connections_broken, 500) \
   X(skewed_clocks, 300)             \
   X(checkpoints, 500)               \
+  X(checkpoints_delayed, 20)        \
+  X(applied_before_durable, 500)    \
   X(compactions, 300)               \
   X(log_fetches, 300)               \
   X(snapshots_sent, 50)             \

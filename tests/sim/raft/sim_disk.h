@@ -31,6 +31,10 @@ struct DiskBatch {
 class SimLog final : public raft::LogReader {
  public:
   void Apply(const DiskBatch& batch);
+  bool Has(raft::LogIndex index, raft::Term term) const {
+    const Result<raft::Term> stored = TermAt(index);
+    return stored.ok() && *stored == term;
+  }
 
   Result<raft::InitialState> GetInitialState() const override { return state_; }
   Result<std::vector<raft::Entry>> Entries(raft::LogIndex lo, raft::LogIndex hi,

@@ -88,6 +88,8 @@ void Scenario::Option(const std::string& name, uint64_t value) {
     o.max_inflight_messages = value;
   else if (name == "inflight-bytes")
     o.max_inflight_bytes = value;
+  else if (name == "unpersisted-bytes")
+    o.max_unpersisted_bytes = value;
   else if (name == "uncommitted-bytes")
     o.max_uncommitted_bytes = value;
   else if (name == "committed-bytes")
@@ -311,6 +313,8 @@ void Scenario::ExpectState(const Words& w) {
       actual = std::to_string(raw.first_index());
     else if (w[i] == "applied")
       actual = std::to_string(raw.applied_index());
+    else if (w[i] == "stored")
+      actual = std::to_string(raw.StoredCommit());
     else if (w[i] == "voters")
       actual = Join(raw.membership().voters);
     else if (w[i] == "outgoing")

@@ -120,5 +120,21 @@ TEST_F(FailoverTest, LeaderWithHungDiskHandsOver) {
   ExpectApplied("once", 1);
 }
 
+TEST_F(FailoverTest, FollowerWithHungDiskAppliesButWritesNoCheckpoint) {
+  Node& node = cluster.node(follower);
+  cluster.host(follower).log().hangs = true;
+  Write write("once");
+  Propose(node, write);
+  WaitUntil([&] { return write.applied.load(); }, "the follower answers its client");
+  node.applier().RequestCheckpoint();
+  WaitUntil([&] { return node.progress().disk_stalled(); }, "the disk counts as stalled");
+  EXPECT_EQ(node.checkpoints_done(), 0u);
+  EXPECT_LT(node.driver().synced_index(), node.applied_index());
+  EXPECT_FALSE(node.progress().writes_stalled() || node.progress().behind_disk());
+  cluster.host(follower).log().hangs = false;
+  WaitUntil([&] { return node.checkpoints_done() == 1; }, "the checkpoint follows the log");
+  ExpectApplied("once", 1);
+}
+
 }  // namespace
 }  // namespace kiwi::raft

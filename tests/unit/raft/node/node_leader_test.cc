@@ -269,7 +269,13 @@ TEST_F(NodeLeaderTest, HandoverEndsLocalReadsFirst) {
       },
       "the leader has a lease");
   BeginTransfer();
-  WaitUntil([&] { return handovers_ > 0; }, "the target is told");
+  EXPECT_EQ(handovers_, 0) << "the target must first store a fresh entry";
+  WaitUntil(
+      [&] {
+        Answer();
+        return handovers_ > 0;
+      },
+      "the target is told");
   EXPECT_FALSE(reads_at_handover_);
 }
 

@@ -95,13 +95,14 @@ TEST_F(BreakerWatchTest, AProbeThatDoesNotWaitGivesUpItsPlace) {
   EXPECT_TRUE(breaker_.all_closed());
 }
 
-TEST_F(BreakerWatchTest, AStalledDiskHoldsTheLogOpen) {
+TEST_F(BreakerWatchTest, AStallHoldsTheLogOpenUntilItEnds) {
   stalled_ = true;
   for (int64_t ms = 0; ms < 2000; ms += 100) EXPECT_EQ(Low(ms).state, BreakerState::kOpen);
   EXPECT_EQ(Low(2000).opened, 1u);
   EXPECT_EQ(shed_, Priority::kHigh);
   stalled_ = false;
-  EXPECT_EQ(Low(2500).state, BreakerState::kHalfOpen);
+  EXPECT_TRUE(breaker_.Admit(Circuit::kLog, Priority::kLow, batch_));
+  EXPECT_TRUE(breaker_.all_closed());
 }
 
 }  // namespace
