@@ -2,8 +2,9 @@
 
 New lines are those that the recent commits and the working tree have added, except lines that have only moved. Each
 line is therefore linted by many runs of the gate, and no run needs a record of an earlier one. Nothing here depends
-on a commit id or on the machine's clock, so commits may be rebased and squashed.
+on a commit id or on the machine's clock, so commits may be rebased, and squashed after the one that added FIRST_MARKER.
 """
+import collections
 import os
 import pathlib
 import re
@@ -73,8 +74,10 @@ class Tree:
         """Returns the numbers of the lines that are new since the commit `base`, for each C++ file that has any."""
         found: dict[str, set[int]] = {}
         name, number, in_header = "", 0, False
-        for coloured in self._diff(base):
-            line = COLOUR.sub("", coloured)
+        diff = [(coloured, COLOUR.sub("", coloured)) for coloured in self._diff(base)]
+        # git takes every copy of a deleted line for a move, but only one of them can be.
+        deleted = collections.Counter("".join(line[1:].split()) for _, line in diff if line.startswith("-"))
+        for coloured, line in diff:
             if line.startswith("diff "):
                 in_header = True
             elif hunk := HUNK.match(line):
@@ -82,7 +85,10 @@ class Tree:
             elif in_header:
                 name = line.removeprefix("+++ b/").rstrip("\t")  # The last line of a header names the file.
             elif line.startswith(("+", " ")):
-                if coloured.startswith(GREEN) and line[1:].strip():
+                text = "".join(line[1:].split())
+                moved = line.startswith("+") and not coloured.startswith(GREEN)
+                deleted[text] -= moved
+                if text and (coloured.startswith(GREEN) or (moved and deleted[text] < 0)):
                     found.setdefault(name, set()).add(number)
                 number += 1
         return found

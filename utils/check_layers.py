@@ -12,13 +12,22 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 INCLUDE = re.compile(r'^\s*#\s*include\s+"([^"]+)"')
 WITHOUT_CYCLES = ["engine", "request", "upkeep"]
-# Groups of folders that include each other. Remove a folder once it has left its cycle, and never add one.
-KNOWN_CYCLES = [
-    {"cluster/divergence", "cluster/health", "cluster/membership"},
-    {"ctl", "ctl/import", "ctl/offline", "ctl/recovery", "ctl/shards"},
-    {"keyspace", "keyspace/tier", "keyspace/types"},
-    {"monitoring", "monitoring/top"},
-]
+# The includes that are part of a cycle of folders. Remove one when it has left its cycle, and never add one.
+KNOWN_CYCLES = {
+    "cluster/divergence": {"cluster/membership"},
+    "cluster/health": {"cluster/membership"},
+    "cluster/membership": {"cluster/divergence", "cluster/health"},
+    "ctl": {"ctl/import", "ctl/offline", "ctl/recovery", "ctl/shards"},
+    "ctl/import": {"ctl", "ctl/shards"},
+    "ctl/offline": {"ctl"},
+    "ctl/recovery": {"ctl", "ctl/offline", "ctl/shards"},
+    "ctl/shards": {"ctl"},
+    "keyspace": {"keyspace/tier", "keyspace/types"},
+    "keyspace/tier": {"keyspace", "keyspace/types"},
+    "keyspace/types": {"keyspace"},
+    "monitoring": {"monitoring/top"},
+    "monitoring/top": {"monitoring"},
+}
 
 
 def read_layers(path):
@@ -74,25 +83,20 @@ def find_cycle(modules):
     return next(filter(None, (visit(name, []) for name in modules)), [])
 
 
-def folder_cycles(includes: dict[str, set[str]]) -> list[set[str]]:
-    """Returns the groups of folders in which each folder includes all others, directly or through them."""
+def cycle_problems(includes: dict[str, set[str]], known: dict[str, set[str]]) -> list[str]:
+    """Takes the folders that each folder includes, and those of them that may be part of a cycle."""
     reach = {folder: set(included) for folder, included in includes.items()}
     for via in reach:
         for reached in reach.values():
             if via in reached:
                 reached |= reach[via]
-    groups = {frozenset(other for other in reached if folder in reach.get(other, ()))
-              for folder, reached in reach.items()}
-    return sorted((set(group) for group in groups if len(group) > 1), key=sorted)
-
-
-def cycle_problems(includes: dict[str, set[str]], known: list[set[str]]) -> list[str]:
-    found = folder_cycles(includes)
-    new = [f"src: folders include each other in a cycle: {' '.join(sorted(group))}"
-           for group in found if not any(group <= allowed for allowed in known)]
-    gone = [f"utils/check_layers.py: KNOWN_CYCLES must shrink, because this is no longer one: {' '.join(sorted(group))}"
-            for group in known if group <= includes.keys() and not any(group <= cycle for cycle in found)]
-    return new + gone
+    found = {(folder, other) for folder, included in includes.items() for other in included - {folder}
+             if folder in reach.get(other, ())}
+    allowed = {(folder, other) for folder in known.keys() & includes.keys() for other in known[folder]}
+    return [*(f"src/{folder}: its include of {other} is part of a cycle of folders"
+              for folder, other in sorted(found - allowed)),
+            *(f"utils/check_layers.py: {folder} has left its cycle with {other}, so remove it from KNOWN_CYCLES"
+              for folder, other in sorted(allowed - found))]
 
 
 def top_folders(layers):

@@ -58,24 +58,25 @@ def test_a_wrong_include_is_named(layer_problems, name, include, problem):
 def test_a_cycle_of_modules_is_named(layer_problems):
     assert not layer_problems("request/session/a.h")
     assert not layer_problems("request/apply/b.h", "request/session/a.h")
-    [modules, folders] = layer_problems("request/session/a_part.cc", "request/apply/b.h")
-    assert "b -> a -> b" in modules and folders.endswith("request/apply request/session")
+    [modules, *folders] = layer_problems("request/session/a_part.cc", "request/apply/b.h")
+    assert "b -> a -> b" in modules and len(folders) == 2
 
 
 def test_a_new_cycle_of_folders_is_named(layer_problems):
     assert not layer_problems("search/node/a.h")
     assert not layer_problems("search/shards/b.h", "search/node/a.h")
-    [found] = layer_problems("search/node/c.cc", "search/shards/b.h")
-    assert found.endswith("in a cycle: search/node search/shards")
+    assert layer_problems("search/node/c.cc", "search/shards/b.h") == [
+        "src/search/node: its include of search/shards is part of a cycle of folders",
+        "src/search/shards: its include of search/node is part of a cycle of folders"]
 
 
 def test_a_known_cycle_of_folders_may_only_shrink():
-    known = [{"a", "b"}]
-    assert not check_layers.cycle_problems({"a": {"b"}, "b": {"a"}, "c": {"a"}}, known)
-    [grown] = check_layers.cycle_problems({"a": {"b"}, "b": {"c"}, "c": {"a"}}, known)
-    assert grown.endswith("in a cycle: a b c")
-    [gone] = check_layers.cycle_problems({"a": {"b"}, "b": set()}, known)
-    assert "must shrink" in gone
+    known = {"a": {"b", "c"}, "b": {"a"}, "c": {"a"}}
+    assert not check_layers.cycle_problems(known | {"d": {"a"}}, known)
+    [grown] = check_layers.cycle_problems(known | {"b": {"a", "c"}}, known)
+    assert grown.startswith("src/b: its include of c ")
+    gone = check_layers.cycle_problems(known | {"c": set()}, known)
+    assert len(gone) == 2 and all("remove it from KNOWN_CYCLES" in problem for problem in gone)
 
 
 def test_a_rule_that_points_upward_is_named():
@@ -160,8 +161,8 @@ def test_added_lines_are_new_unless_they_have_only_moved(tmp_path, write, commit
     commit(check_changes.FIRST_MARKER)
     assert not new_lines(tmp_path)
     commit("before.cc", "int a;\n++ b;\n")
-    write("tests/untracked file.h", f"int c;\n  {moved}int d;\n")
-    assert new_lines(tmp_path) == {"before.cc": {2}, "tests/untracked file.h": {1, 3}}
+    write("tests/untracked file.h", f"int c;\n  {moved}int d;\n{moved}")
+    assert new_lines(tmp_path) == {"before.cc": {2}, "tests/untracked file.h": {1, 3, 4}}
 
 
 def test_old_lines_stay_old_after_history_is_rewritten(tmp_path, git, commit):
