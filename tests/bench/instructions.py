@@ -43,7 +43,7 @@ CALM = {"raft.heartbeat-ms": 500, "raft.election-timeout-min-ms": 4000, "raft.le
 SLOW_NS_PER_TICK = 1e-4
 IDLE_SECONDS = 0.25
 # A thread counts if it runs one of these functions.
-SERVING = re.compile(r"kiwi::request::(Session::|Applier::Apply\(|ClientBatch::Run)|"
+SERVING = re.compile(r"kiwi::(request|engine)::(Session::|Applier::Apply\(|ClientBatch::Run)|"
                      r"kiwi::raft::(LogWriter::Write|DataLinks::BeforePoll)|readQueryFromClient")
 # These functions and their callees do not count.
 PERIODIC = re.compile(r"uv__run_timers|RunTicks|LookForDueWork|ReleaseThreadCache|AddTimer|serverCron|"
