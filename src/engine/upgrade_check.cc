@@ -41,25 +41,33 @@ bool IsFirstStartAfterUpgrade(const datadir::DataDirOptions& options, uint64_t d
 }
 
 // The tables of RocksDB and LevelDB never change, so a hard link serves as their copy.
-Status CopyTree(const std::string& from, const std::string& to) {
+Status CopyFiles(const std::string& from, const std::vector<std::string>& names,
+                 const std::string& to) {
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(to));
-  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(from));
   for (const std::string& name : names) {
     const std::string source = fmt::format("{}/{}", from, name);
     const std::string target = fmt::format("{}/{}", to, name);
     const bool is_table = name.ends_with(".sst") || name.ends_with(".ldb");
     if (!datadir::IsDataFile(name) || (is_table && link(source.c_str(), target.c_str()) == 0))
       continue;
-    KIWI_RETURN_IF_ERROR(storage::IsDirectory(source) ? CopyTree(source, target)
-                                                      : storage::CopyFile(source, target));
+    KIWI_RETURN_IF_ERROR(storage::IsDirectory(source)
+                             ? CopyFiles(source, storage::NamesIn(source), target)
+                             : storage::CopyFile(source, target));
   }
   return {};
 }
 
-uint64_t BytesIn(const std::string& folder) {
+// Leaves out the unrelated files that the log's folder may hold.
+std::vector<std::string> LogFilesOf(const datadir::DataDirOptions& options) {
+  return datadir::ListLogFiles({.dir = options.dir,
+                                .log_path = datadir::LogOptionsOf(options).backend.path,
+                                .log_engine = options.log_engine});
+}
+
+uint64_t LogBytes(const datadir::DataDirOptions& options) {
   uint64_t sum = 0;
-  const storage::DiskFiles files(folder, /*fault_fs=*/nullptr);
-  for (const std::string& name : storage::NamesIn(folder)) {
+  const storage::DiskFiles files(datadir::LogOptionsOf(options).backend.path, /*fault_fs=*/nullptr);
+  for (const std::string& name : LogFilesOf(options)) {
     if (const Result<uint64_t> bytes = files.Size(name); bytes.ok()) sum += *bytes;
   }
   return sum;
@@ -116,7 +124,7 @@ Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id, cons
                   const std::string& log_copy) {
   raft::OpenLogOptions log_options = datadir::LogOptionsOf(options);
   if (!storage::IsDirectory(log_options.backend.path)) return {};
-  KIWI_RETURN_IF_ERROR(CopyTree(log_options.backend.path, log_copy + "/log"));
+  KIWI_RETURN_IF_ERROR(CopyFiles(log_options.backend.path, LogFilesOf(options), log_copy + "/log"));
   log_options.backend.path = log_copy + "/log";
   log_options.must_exist = true;
   log_options.segment_bytes = 1 << 20;  // The copy's spare segments are never written.
@@ -145,7 +153,7 @@ Status ReplayCopy(const datadir::DataDirOptions& options, uint64_t disk_id, cons
 
   datadir::StateOptions state_options = datadir::StateOptionsOf(options, disk_id);
   if (state_options.backend) {  // Opening a database writes to it.
-    KIWI_RETURN_IF_ERROR(CopyTree(state_path, copy + "/" + name));
+    KIWI_RETURN_IF_ERROR(CopyFiles(state_path, storage::NamesIn(state_path), copy + "/" + name));
     state_options.data_dir = copy;
   }
   KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(state_options, name));
@@ -204,7 +212,7 @@ Status CheckUpgrade(const datadir::DataDirOptions& options) {
         fmt::format("the first start after an upgrade needs space for a copy of the log, about {} "
                     "bytes, in {}, "
                     "whose files are unchanged",
-                    BytesIn(datadir::LogOptionsOf(options).backend.path), log_home));
+                    LogBytes(options), log_home));
   }
   if (status.ok() || status.code() == StatusCode::kMismatch) return status;
   if (!IsLeftToOpen(status.code()))

@@ -51,6 +51,14 @@ def test_a_replay_that_differs_from_its_checksum_is_refused(engine, encrypted, d
         assert "checking the replay" in node.log.read_text() and not (node.folder / COPY).exists()
 
 
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_an_unreadable_file_beside_the_log_does_not_stop_an_upgrade(engine, start_node):
+    node = killed_after_a_checksum(start_node, {"storage.backend": engine}, diverges=False)
+    (node.folder / "log" / "redis-server.log").symlink_to("redis-server.log")  # Not even root can read it.
+    assert node.start().command("GET", "key") == b"in the log"
+    assert "checking the replay" in node.log.read_text()
+
+
 @pytest.mark.parametrize("folder", [RELEASES[0] / "rocksdb-killed", RELEASES[1] / "segments-killed",
                                     RELEASES[2] / "leveldb-killed"], ids=name_of)
 def test_an_upgrade_survives_a_kill_at_each_step(folder, tmp_path):
