@@ -291,6 +291,9 @@ void IdentityService::UpdateGate(const NodeView& self) {
   logged_ns_ = now_ns;
   if (now.state == State::kServing) {
     KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", self.self.id);
+  } else if (now.state <= State::kUninitialized) {
+    // Every first start passes through these states. Their conditions warn if they last.
+    KIWI_LOG(kInfo, "refusing clients state=\"{}\"", now.ToString());
   } else {
     KIWI_LOG(kWarn, "refusing clients state=\"{}\"", now.ToString());
   }

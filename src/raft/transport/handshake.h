@@ -25,6 +25,7 @@ enum class Refusal : uint8_t {
   kOther = 0,
   kVersion = 1,   // the two sides use different protocol versions
   kNoMember = 2,  // the cluster has removed the node, or has replaced its disk
+  kNotYet = 3,    // the listener has yet to join the cluster, or to learn of the dialer
 };
 
 // Creates and checks the handshake frames for one end of a connection. No I/O; not thread-safe.

@@ -84,6 +84,7 @@ class Link final : public net::Connection::Handler {
   NodeId wanted() const { return handshake_.wanted(); }
   // Returns the reason for which the peer has refused this node.
   Refusal told() const { return told_; }
+  Refusal refusal() const { return refusal_; }
   const std::string& address() const { return address_; }
 
   // Sets the refusal code to send to the peer. Call from LinkOwner::OnIntroduced before returning

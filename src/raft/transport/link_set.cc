@@ -1,6 +1,5 @@
 #include "raft/transport/link_set.h"
 
-#include "base/log.h"
 #include "base/runtime/future.h"
 #include "base/runtime/runtime.h"
 
@@ -202,8 +201,9 @@ void DataLinks::OnDown(LinkRecord& record, LinkError error, const Status& reason
   const Link& link = *record.link;
   record.peer->DropQueue(QueueUse::kData, link.queue());
   if (context_.stopping.load()) return;
-  KIWI_LOG(kWarn, "lost the connection to another node peer={} stream=data error={} reason=\"{}\"",
-           link.peer(), LinkErrorName(error), reason.message());
+  LogLinkFailure(error == LinkError::kReset,
+                 "lost the connection to another node peer={} stream=data error={} reason=\"{}\"",
+                 link.peer(), LinkErrorName(error), reason.message());
   if (link.queue() == nullptr) return;
   context_.handler->OnDataDown(link.peer());
   // The last messages on this link may have arrived after the report that the peer is gone.

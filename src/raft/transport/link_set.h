@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "base/fault/link_faults.h"
+#include "base/log.h"
 #include "base/mutex.h"
 #include "net/loop.h"
 #include "raft/transport/link.h"
@@ -19,6 +20,15 @@
 #include "raft/transport/transport.h"
 
 namespace kiwi::raft {
+
+// Logs the failure of a link: as information if it is `ordinary`, and otherwise as a warning. Every
+// start or stop of a member causes ordinary failures, and member-down warns if they last.
+template <typename... Args>
+void LogLinkFailure(bool ordinary, fmt::format_string<Args...> format, Args&&... args) {
+  constexpr size_t kModule = LogModuleOf(__FILE__);
+  const LogLevel level = ordinary ? LogLevel::kInfo : LogLevel::kWarn;
+  if (LogEnabled(kModule, level)) LogFormatted(kModule, level, format, std::forward<Args>(args)...);
+}
 
 enum class QueueUse : uint8_t { kMessages, kRequests, kReplies, kData };
 inline constexpr std::array kQueueUses = {QueueUse::kMessages, QueueUse::kRequests,

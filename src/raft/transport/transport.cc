@@ -124,7 +124,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream, int64_t began_ms,
                    const net::ConnectResult& result);
   void DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, LinkError error,
-                  const Status& reason);
+                  const Status& reason, Refusal told = Refusal::kOther);
   void BackOff(Dial& dial);
   void RedialNow(const std::shared_ptr<Peer>& peer);
   void UpdateBreaker(const std::shared_ptr<Peer>& peer);
@@ -135,7 +135,7 @@ class Transport::Impl final : private TransportState, public LinkSet {
   void DownDialed(LinkRecord& record, LinkError error, const Status& reason);
   void DownAccepted(LinkRecord& record, LinkError error, const Status& reason);
   void OnLinkGone(Link& link) override;
-  void Refused(LinkError error, const std::string& line);
+  void Refused(LinkError error, bool ordinary, const std::string& line);
 
   std::atomic<LogIndex> membership_{0};     // from SetPeers
   std::atomic<NodeId> last_id_{kNoNode};    // from SetPeers
@@ -550,6 +550,13 @@ const char* StreamName(StreamKind stream) {
   return stream == StreamKind::kMessages ? "messages" : "service";
 }
 
+// Returns true if a connection has failed because the two sides disagree, and not merely because
+// one of them is absent, stops, or has yet to learn of the other.
+bool IsDisagreement(LinkError error, const Status& reason, Refusal refusal = Refusal::kOther) {
+  return (error == LinkError::kHandshake || error == LinkError::kCorrupt) &&
+         reason.code() != StatusCode::kNetwork && refusal != Refusal::kNotYet;
+}
+
 LinkError ErrorOf(net::ConnectFailure failure) {
   switch (failure) {
     case net::ConnectFailure::kRefused:
@@ -653,7 +660,7 @@ void Transport::Impl::RedialNow(const std::shared_ptr<Peer>& peer) {
 }
 
 void Transport::Impl::DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, LinkError error,
-                                 const Status& reason) {
+                                 const Status& reason, Refusal told) {
   const PeerAddress& address = peer->address;
   dial.record.reset();
   ++dial.failures;
@@ -665,11 +672,11 @@ void Transport::Impl::DialFailed(const std::shared_ptr<Peer>& peer, Dial& dial, 
   }
   const std::string text(reason.message());
   if (dial.elsewhere || std::exchange(dial.last_error, text) == text) return;
-  KIWI_LOG(kWarn,
-           "cannot connect to another node, trying again peer={} address={}:{} stream={} error={} "
-           "reason=\"{}\"",
-           address.id, address.host, address.port, StreamName(dial.stream), LinkErrorName(error),
-           text);
+  LogLinkFailure(
+      !IsDisagreement(error, reason, told),
+      "cannot connect to another node, trying again peer={} address={}:{} stream={} error={} "
+      "reason=\"{}\"",
+      address.id, address.host, address.port, StreamName(dial.stream), LinkErrorName(error), text);
 }
 
 void Transport::Impl::UpdateBreaker(const std::shared_ptr<Peer>& peer) {
@@ -709,17 +716,22 @@ void Transport::Impl::OnAccept(int fd) {
   security_.Accept(
       fd, [this, from = net::PeerEndpoint(fd).text](const Result<net::Socket>& socket) {
         if (socket.ok()) return AddAccepted(*socket);
-        Refused(LinkError::kHandshake,
+        Refused(LinkError::kHandshake, !IsDisagreement(LinkError::kHandshake, socket.status()),
                 fmt::format("raft connection refused from={} error={} reason=\"{}\"", from,
                             LinkErrorName(LinkError::kHandshake), socket.status().message()));
       });
 }
 
 void Transport::Impl::AddAccepted(const net::Socket& socket) {
-  if ((accepted_count_ >= options_.incoming_max && !EvictOne()) || shared_.stopping.load()) {
+  if (shared_.stopping.load()) {
     ::close(socket.fd);
-    Refused(LinkError::kUnreachable, "raft connection refused: " + std::to_string(accepted_count_) +
-                                         " are open, which is the limit");
+    return;
+  }
+  if (accepted_count_ >= options_.incoming_max && !EvictOne()) {
+    ::close(socket.fd);
+    Refused(LinkError::kUnreachable, /*ordinary=*/false,
+            "raft connection refused: " + std::to_string(accepted_count_) +
+                " are open, which is the limit");
     return;
   }
   net::Connection* connection = net::AdoptDescriptor(own_loop_, socket.fd, socket.tls);
@@ -734,8 +746,13 @@ std::array<uint64_t, kLinkErrors> Transport::Impl::refused() const {
   return counts;
 }
 
-void Transport::Impl::Refused(LinkError error, const std::string& line) {
+void Transport::Impl::Refused(LinkError error, bool ordinary, const std::string& line) {
   refused_[static_cast<size_t>(error)].fetch_add(1, std::memory_order_relaxed);
+  if (ordinary) {
+    static LogLimiter limiter(kRefusalLogMs / kRefusalLines);
+    if (limiter.Due()) KIWI_LOG(kInfo, "{:s}", line);
+    return;
+  }
   const int64_t now_ms = MonotonicMs();
   if (now_ms - refusals_since_ms_ >= kRefusalLogMs) {
     if (refusals_hidden_ > 0) {
@@ -830,11 +847,13 @@ void Transport::Impl::DownDialed(LinkRecord& record, LinkError error, const Stat
   if (link.told() == Refusal::kNoMember) handler_->OnToldRemoved(peer.address.id);
   if (link.queue() == nullptr) {
     security_.hints().NoteFailure({peer.address.host, peer.address.port}, link.address());
-    if (dial != nullptr) DialFailed(record.peer, *dial, error, reason);
+    if (dial != nullptr) DialFailed(record.peer, *dial, error, reason, link.told());
     return;
   }
-  KIWI_LOG(kWarn, "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
-           peer.address.id, StreamName(link.stream()), LinkErrorName(error), reason.message());
+  LogLinkFailure(error == LinkError::kReset,
+                 "lost the connection to another node peer={} stream={} error={} reason=\"{}\"",
+                 peer.address.id, StreamName(link.stream()), LinkErrorName(error),
+                 reason.message());
   if (link.stream() == StreamKind::kMessages) {
     peer.DropQueue(QueueUse::kMessages, link.queue());
     handler_->OnUnreachable(peer.address.id);
@@ -850,9 +869,10 @@ void Transport::Impl::DownAccepted(LinkRecord& record, LinkError error, const St
   // have arrived.
   if (link.stalled()) return;
   if (!link.was_established()) {
-    Refused(error, "raft connection refused from=" + link.address() + " node=" +
-                       std::to_string(link.peer()) + " error=" + std::string(LinkErrorName(error)) +
-                       " reason=\"" + std::string(reason.message()) + "\"");
+    Refused(error, error != LinkError::kTimeout && !IsDisagreement(error, reason, link.refusal()),
+            "raft connection refused from=" + link.address() + " node=" +
+                std::to_string(link.peer()) + " error=" + std::string(LinkErrorName(error)) +
+                " reason=\"" + std::string(reason.message()) + "\"");
     return;
   }
   const AcceptedKey key{link.peer(), link.stream()};
@@ -884,6 +904,11 @@ void Transport::Impl::OnLinkGone(Link& link) {
 namespace {
 
 Status Deny(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+Status DenyForNow(Link& link, std::string why) {
+  link.SetRefusal(Refusal::kNotYet);
+  return Deny(std::move(why));
+}
 
 std::string Named(const PeerIdentity& peer) { return "node " + NodeLabel(peer.id, peer.host); }
 std::string Named(const TransportOptions& own) {
@@ -921,7 +946,7 @@ PeerIdentity Transport::Impl::WithHints(PeerIdentity own) const {
 Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
   if (link.stream() == StreamKind::kCalls) return {};
   const Group own = group();
-  if (own.cluster_id == 0) return Deny("this node belongs to no cluster yet");
+  if (own.cluster_id == 0) return DenyForNow(link, "this node belongs to no cluster yet");
   if (peer.cluster_id != own.cluster_id) return Deny("this node belongs to another cluster");
   if (peer.generation != own.generation) {
     return Deny(Named(options_) + " is of generation " + std::to_string(own.generation) + ", but " +
@@ -960,7 +985,8 @@ Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
     link.SetRefusal(Refusal::kNoMember);
     return Deny(Named(peer) + " was removed from this cluster");
   }
-  if (known == nullptr) return Deny(Named(peer) + " is not a member known to this node");
+  if (known == nullptr)
+    return DenyForNow(link, Named(peer) + " is not a member known to this node");
   if (!known->Accepts(peer.disk_id)) {
     link.SetRefusal(Refusal::kNoMember);
     return Deny("the cluster expects another log of " + Named(peer));
