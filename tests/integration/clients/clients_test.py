@@ -3,18 +3,17 @@ kill -9 and comes back. Each program judges its own outcome; see README.md."""
 import contextlib
 import json
 import os
-import pathlib
 import re
 import shutil
 import subprocess
 import threading
 import time
 import urllib.request
-from dataclasses import dataclass
 
 import pytest
 
-from testing import certificates, full_cache, leader_changes, npm, paths
+from clients.programs import ANSWER_SECONDS, HERE, REDISVL_PYTHON, Program, Script
+from testing import full_cache, leader_changes, npm, paths
 from testing.cluster import STEADY, Cluster
 from testing.documents import section
 from testing.load_balancer import LoadBalancer, create_app_user
@@ -28,22 +27,8 @@ from testing.wait import wait_until
 
 pytestmark = pytest.mark.heavy  # Most programs need npm.
 
-HERE = pathlib.Path(__file__).resolve().parent
-
-ANSWER_SECONDS = 90
-REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make verify SUITE=applications` installs it.
 LANGGRAPH, SEMANTIC_CACHE, ONCE = (section(paths.ROOT / "docs" / "guides" / "clients.md", title)
                                    for title in ("LangGraph", "A semantic cache", "Retry safely with ONCE"))
-
-
-@dataclass
-class Program:
-    script: str
-    library: str
-    mode: str  # see connections.js
-    quick: bool = False  # Also runs outside `make verify SUITE=applications`.
-    waits_for_node: bool = False  # Stays with a killed master until it returns.
-    tls: bool = False
 
 
 PROGRAMS = {
@@ -92,65 +77,6 @@ def node_modules():
     if not shutil.which("npm"):
         pytest.fail("npm is not installed; run deps/install.sh npm", pytrace=False)
     return npm.install_client_packages()
-
-
-def command_of(script):
-    """Returns the words that run a program. One in Go is compiled first."""
-    if script.name == "redis_vl.py":
-        return [REDISVL_PYTHON, script]
-    if script.suffix != ".go":
-        return ["node" if script.suffix == ".js" else "/usr/bin/python3", script]
-    gopath = paths.ROOT / ".cache" / "go"  # deps/go_redis.sh fills it.
-    binary = gopath / f"{script.stem}-{os.environ.get('PYTEST_XDIST_WORKER', 'main')}"
-    subprocess.run([gopath / "tools" / "bin" / "go", "build", "-o", binary, script], check=True,
-                   env={**os.environ, "GO111MODULE": "off", "CGO_ENABLED": "0", "GOPATH": str(gopath)})
-    return [binary]
-
-
-class Script:
-    """A running program, see program.js. Each question must be answered in time."""
-
-    def __init__(self, program, modules, ports, **variables):
-        environment = {**os.environ, "NODE_PATH": str(modules), **variables}
-        if program.tls:
-            own = certificates.client()
-            environment |= {"TLS_CA": own.ca, "TLS_CERT": own.cert, "TLS_KEY": own.key}
-        self.process = subprocess.Popen(
-            [*command_of(HERE / program.script), program.library, program.mode, ",".join(map(str, ports))],
-            env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-
-    def ask(self, question):
-        """Returns the answer, which has "failed" if the program has given up."""
-        limit = threading.Timer(ANSWER_SECONDS, self.process.kill)
-        limit.start()
-        try:
-            self.process.stdin.write(question + "\n")
-            self.process.stdin.flush()
-        except BrokenPipeError:
-            pass  # it has answered already
-        line = self.process.stdout.readline()
-        limit.cancel()
-        return json.loads(line or json.dumps({"failed": f"no answer to '{question}'"}))
-
-    def work(self):
-        """Waits until the program has done its work again."""
-        answer = self.ask("work")
-        if "failed" in answer:
-            raise RuntimeError(answer["failed"])
-
-    def finish(self):
-        """Ends the program, checks its verdict, and returns the errors that it has survived."""
-        verdict = self.ask("end")
-        print(json.dumps(verdict)[:1500])
-        assert not (verdict.get("failed") or verdict["faults"] or verdict["unexpected"])
-        return verdict["errors"]
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *unused):
-        self.process.kill()
-        self.process.wait()
 
 
 def check_program(request, program, nodes, rounds):

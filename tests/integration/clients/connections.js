@@ -13,6 +13,8 @@ const read = (variable) => require('node:fs').readFileSync(process.env[variable]
 const tls = process.env.TLS_CA && { ca: read('TLS_CA'), cert: read('TLS_CERT'), key: read('TLS_KEY') };
 // The environment may name an ACL user, for the mode plain.
 const login = process.env.APP_USER && { username: process.env.APP_USER, password: process.env.APP_PASSWORD };
+// A busy test machine can stop a program for over a second, and its timers then fire before it has read the answer.
+const connectTimeout = 10_000;
 const retryMs = (attempt) => Math.min(20 * attempt, 200);
 
 const ioredis = {
@@ -21,8 +23,8 @@ const ioredis = {
 
   cluster: ({ Cluster }, ports, settings) => new Cluster(ports.map((port) => ({ host, port })), {
     clusterRetryStrategy: retryMs,
-    slotsRefreshTimeout: 2000,
-    redisOptions: { tls, connectTimeout: 1000, commandTimeout: 3000, ...settings },
+    slotsRefreshTimeout: connectTimeout,
+    redisOptions: { tls, connectTimeout, commandTimeout: 10_000, ...settings },
   }),
 
   defaults: ({ Cluster }, ports) => new Cluster(ports.map((port) => ({ host, port }))),
@@ -38,7 +40,7 @@ const ioredis = {
   }),
 };
 
-const socket = { reconnectStrategy: retryMs, connectTimeout: 1000 };
+const socket = { reconnectStrategy: retryMs, connectTimeout };
 
 const nodeRedis = {
   plain: ({ createClient }, ports, settings) =>

@@ -1,20 +1,10 @@
-"""Runs Sidekiq, Celery and RQ while the leader changes.
-
-Each library has a producer and a worker, which find their servers in the environment variables MODE (plain or sentinel)
-and PORTS, and an ACL user, if any, in APP_USER and APP_PASSWORD.
-They append lines to files in their working directory: the numbers of jobs to `accepted` and `done`, and the
-producer's exceptions to `errors`. So the verdict does not depend on the server under test.
-"""
-import collections
+"""Runs Sidekiq, Celery and RQ while the leader changes."""
 import contextlib
 import itertools
-import os
-import pathlib
-import signal
-import subprocess
 
 import pytest
 
+from clients.programs import LIBRARIES, JobQueue
 from testing.cluster import Cluster
 from testing.leader_changes import OPTIONS, WAYS, bring_back, depose
 from testing.load_balancer import LoadBalancer, create_app_user
@@ -25,67 +15,8 @@ from testing.wait import wait_until
 
 pytestmark = pytest.mark.suite("applications")
 
-HERE = pathlib.Path(__file__).resolve().parent
-PYTHON = ["/usr/bin/python3", "-B", HERE / "jobs.py"]
-# Each entry has the command of the producer and that of the worker.
-LIBRARIES = {"sidekiq": (["ruby", HERE / "jobs.rb"], ["sidekiq", "-c", "2", "-r", HERE / "jobs.rb"]),
-             "celery": ([*PYTHON, "celery", "produce"], [*PYTHON, "celery", "work"]),
-             "rq": ([*PYTHON, "rq", "produce"], [*PYTHON, "rq", "work"])}
 CHANGES = 20
 KILLS = 10
-STALL_SECONDS = 60  # A worker that runs no new job for this long is stuck.
-LATE_SECONDS = 10  # A job counts as lost if it has not run this long after the last one.
-
-
-class JobQueue:
-    """The producer and the worker of one library. A worker that exits is counted and started again."""
-
-    def __init__(self, name, folder, mode, ports, variables):
-        self.name, self.folder = name, folder
-        self.environment = os.environ | variables | {"MODE": mode, "PORTS": ",".join(map(str, ports))}
-        self.exits = 0
-        self.producer, self.worker = map(self.spawn, LIBRARIES[name])
-
-    def spawn(self, command):
-        (self.folder / self.name).mkdir(exist_ok=True)
-        with open(self.folder / f"{self.name}.log", "ab") as log:
-            return subprocess.Popen(command, cwd=self.folder / self.name, env=self.environment, stdin=subprocess.PIPE,
-                                    stdout=log, stderr=log, start_new_session=True)
-
-    def close(self):
-        for process in (self.producer, self.worker):
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.communicate()
-
-    def lines(self, name):
-        path = self.folder / self.name / name
-        return path.read_text().splitlines() if path.exists() else []
-
-    def await_done(self, condition):
-        def check():
-            assert self.producer.poll() in (None, 0), f"the producer of {self.name} failed"
-            if self.worker.poll() is not None:
-                self.exits += 1
-                self.worker = self.spawn(LIBRARIES[self.name][1])
-            return condition(set(self.lines("done")))
-        wait_until(f"{self.name} runs new jobs", check, STALL_SECONDS, pause=0.1)
-
-    def await_progress(self):
-        """Waits until a job has run that was offered after this call began."""
-        offered = len(self.lines("accepted")) + 1
-        self.await_done(lambda done: done.intersection(self.lines("accepted")[offered:]))
-
-    def finish(self):
-        """Stops the producer, lets the worker empty the queue, and returns the counts."""
-        self.producer.communicate(timeout=STALL_SECONDS)
-        accepted = self.lines("accepted")
-        self.await_done(lambda done: accepted[-1] in done)
-        with contextlib.suppress(TimeoutError):
-            wait_until("all jobs have run", lambda: set(accepted) <= set(self.lines("done")), LATE_SECONDS, pause=0.1)
-        runs = collections.Counter(self.lines("done"))
-        return {"accepted": len(accepted), "lost": len(set(accepted) - set(runs)), "repeated": runs.total() - len(runs),
-                "exits": self.exits, "errors": len(self.lines("errors"))}
 
 
 def run_queues(folder, mode, ports, failovers, **variables):
@@ -161,8 +92,7 @@ def test_the_workers_survive_an_open_circuit_breaker(start_node, tmp_path):
             yield
 
     for name, counts in run_queues(tmp_path, "plain", [node.port], overloads()).items():
-        # RQ runs each job on a new connection, so it moves the refused ones to its registry of failed jobs.
-        assert not any(counts[count] for count in ("exits", "repeated")) and (name == "rq" or not counts["lost"]), name
+        assert not any(counts[count] for count in ("lost", "repeated", "exits", "errors")), (name, counts)
 
 
 class KiwiSentinels:

@@ -1,9 +1,10 @@
 """Usage: jobs.py celery|rq work|produce
 
-Runs a worker or a producer of Celery or RQ. job_queues_test.py describes the environment and the files."""
+Runs a worker or a producer of Celery or RQ. programs.py describes the environment and the files."""
 import itertools
 import os
 import select
+import ssl
 import sys
 
 import redis
@@ -12,8 +13,11 @@ from redis.sentinel import Sentinel
 ADDRESSES = [("127.0.0.1", int(port)) for port in os.environ["PORTS"].split(",")]
 SENTINEL = os.environ["MODE"] == "sentinel"
 LOGIN = "{APP_USER}:{APP_PASSWORD}@".format_map(os.environ) if "APP_USER" in os.environ else ""
-URLS = [f"{'sentinel' if SENTINEL else 'redis'}://{LOGIN}{host}:{port}" for host, port in ADDRESSES]
-QUEUED_MAX = 10
+TLS = {"ssl_ca_certs": os.environ["TLS_CA"], "ssl_certfile": os.environ["TLS_CERT"],
+       "ssl_keyfile": os.environ["TLS_KEY"], "ssl_cert_reqs": ssl.CERT_REQUIRED} if "TLS_CA" in os.environ else {}
+SCHEME = "sentinel" if SENTINEL else "rediss" if TLS else "redis"
+URLS = [f"{SCHEME}://{LOGIN}{host}:{port}" for host, port in ADDRESSES]
+QUEUED_MAX = int(os.environ.get("QUEUED_MAX", 10))
 PAUSE_SECONDS = 0.05
 
 
@@ -27,7 +31,7 @@ def run_job(number):
 
 
 def connect():
-    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis.from_url(URLS[0])
+    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis.from_url(URLS[0], **TLS)
 
 
 class CeleryQueue:
@@ -35,7 +39,7 @@ class CeleryQueue:
 
     def __init__(self):
         from celery import Celery
-        self.app = Celery(broker=";".join(URLS))
+        self.app = Celery(broker=";".join(URLS), broker_use_ssl=TLS)
         if SENTINEL:
             self.app.conf.broker_transport_options = {"master_name": "mymaster"}
         self.enqueue = self.app.task(name="run_job")(run_job).delay

@@ -14,7 +14,9 @@ const HEARD_MS = 500;
 // Resolves to the server and to a visitor of it, who has entered the room.
 async function openServer(context) {
   const site = http.createServer();
-  const adapter = createAdapter(await context.connect(), await context.connect({ commandTimeout: undefined }),
+  // The adapter does not await PUBLISH, so an unguarded program must not let its own library fail that command.
+  const patient = { commandTimeout: undefined, maxRetriesPerRequest: null };
+  const adapter = createAdapter(await context.connect(context.unguarded ? patient : {}), await context.connect(patient),
     { requestsTimeout: HEARD_MS });
   const server = new Server(site, { adapter });
   server.on('connection', (socket) => {

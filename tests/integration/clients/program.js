@@ -20,6 +20,7 @@ class Context {
   constructor(kinds, library, mode, ports) {
     Object.assign(this, { library, mode, ports, ended: false, faults: [], log: new ErrorLog() });
     this.done = Object.fromEntries(kinds.map((kind) => [kind, 0]));
+    this.unguarded = Boolean(process.env.UNGUARDED);
     this.lastMs = {};
     this.pauseMs = 0; // the longest time without work of one kind
   }
@@ -72,6 +73,7 @@ class Context {
     for (let n = 0; !this.ended; ++n) {
       try {
         await step(n);
+        if (process.env.PAUSE_MS) await sleep(Number(process.env.PAUSE_MS));
       } catch (error) {
         this.log.note(error);
         await sleep(20);
@@ -93,7 +95,8 @@ async function runProgram(kinds, start) {
   const [library, mode, ports] = process.argv.slice(2);
   const context = new Context(kinds, library, mode, ports.split(',').map(Number));
   console.log = (text) => context.log.note(text); // node-redis 5 prints errors
-  process.on('unhandledRejection', (error) => context.log.note(error)); // of BullMQ with node-redis
+  // BullMQ with node-redis needs this handler. Without it, a command that fails and is not awaited ends the process.
+  if (!context.unguarded) process.on('unhandledRejection', (error) => context.log.note(error));
   const finish = await start(context);
   for await (const line of readline.createInterface({ input: process.stdin })) {
     if (line === 'end') break;

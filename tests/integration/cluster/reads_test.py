@@ -194,7 +194,7 @@ def test_isolated_followers_answer_reads_by_level(cluster):
         bounded.command("CLIENT", "CONSISTENCY", "BOUNDED", BOUND_MS)
         time.sleep(BOUND_MS / 1000 + 0.05)  # From here on, the old value would be too stale.
         assert bounded.command("GET", "news") == b"new", "bounded, after healing"
-        assert strict.command("GET", "news") == b"new", "linearizable, after healing"
+        assert node.command("GET", "news") == b"new", "linearizable, after healing"
         wait_until("reads of any age come to see it", lambda: anyhow.command("GET", "news") == b"new")
 
 
