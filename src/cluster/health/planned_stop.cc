@@ -26,11 +26,6 @@ constexpr int64_t kStopAnnouncementNs = 30'000 * kNsPerMs;
 constexpr runtime::Duration kOutageBeforeStop = 10s;
 constexpr runtime::Duration kDemotionTimeout = 10s;
 
-bool ReportsCondition(const MemberHealth& member, std::string_view name) {
-  return fmt::format(" {} ", member.conditions).find(fmt::format(" {} ", name)) !=
-         std::string::npos;
-}
-
 // Returns why a quorum cannot rely on the member, or an empty string.
 std::string WhyUnreliable(const std::optional<MemberHealth>& member, bool all_reachable) {
   if (!member) return "is down";
@@ -99,14 +94,17 @@ void PlannedStop::Await(runtime::Duration limit, FunctionRef<bool()> interrupted
     phase_ = StopPhase::kWaiting;
 
     if (survey.any_ready) outage = runtime::System().After(kOutageBeforeStop);
-    const char* const reason = survey.all_stop      ? "all members are stopping"
-                               : outage.expired()   ? "no member is ready"
+    const char* const reason = outage.expired()     ? "no member is ready"
                                : deadline.expired() ? "raft.shutdown-wait has passed"
                                : interrupted()      ? "the wait was interrupted"
                                                     : nullptr;
-    if (reason != nullptr) {
+    if (survey.all_stop) {
+      KIWI_LOG(kInfo, "stopping regardless of the quorum, because all members are stopping");
+    } else if (reason != nullptr) {
       KIWI_LOG(kWarn, "stopping regardless of the quorum reason=\"{}\" obstacle=\"{}\"", reason,
                survey.obstacle);
+    }
+    if (survey.all_stop || reason != nullptr) {
       // The others may be a majority once this node has given up its vote.
       if (deadline.expired()) return Leave();
       break;

@@ -1,6 +1,9 @@
 #include "base/health/conditions.h"
 
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
+
+#include "base/log.h"
 
 namespace kiwi::health {
 namespace {
@@ -38,6 +41,31 @@ TEST(ConditionList, CountsDelayFromTheLastBeginning) {
   const Conditions late = CheckBoth(list, 200, false, true, 100);
   ASSERT_NE(late.Find(kGrave), nullptr);
   EXPECT_EQ(late.Find(kGrave)->since_unix_ms, 1'000'100);
+}
+
+// Checks a kPassing condition at each of the times, and returns the log.
+std::string LogOfPassing(std::initializer_list<int64_t> times_ms, int64_t transition_end_ms) {
+  static constexpr Kind kAway = {"away", Severity::kDegraded, kPassing, "wait"};
+  ConditionList list;
+  ::testing::internal::CaptureStderr();
+  for (const int64_t now_ms : times_ms) {
+    list.Begin(now_ms, now_ms, /*in_transition=*/now_ms < transition_end_ms);
+    list.Check(kAway, "a node is away");
+  }
+  FlushLog();
+  return ::testing::internal::GetCapturedStderr();
+}
+
+TEST(ConditionList, WarnsOfPassingConditionOnlyOutsideATransitionOrAfterAMinute) {
+  using ::testing::AllOf;
+  using ::testing::HasSubstr;
+  using ::testing::Not;
+  EXPECT_THAT(LogOfPassing({0, 1000, 59'000}, INT64_MAX),
+              AllOf(HasSubstr("has begun name=away"), Not(HasSubstr("warning"))));
+  EXPECT_THAT(LogOfPassing({0, 1000}, 0), HasSubstr("warning base: a condition has begun"));
+  EXPECT_THAT(LogOfPassing({0, 1000, 3000}, 2000), HasSubstr("warning base: a condition persists"));
+  EXPECT_THAT(LogOfPassing({0, 1000, 60'000}, INT64_MAX),
+              HasSubstr("warning base: a condition persists"));
 }
 
 // Samples every 100 ms for `ms`, and returns the last result.
