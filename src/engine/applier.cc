@@ -238,7 +238,7 @@ bool Applier::ApplyInternal(InternalWrite& write) {
     write.Skipped(acl::UserDigest(metadata(), guard->user));
     return true;
   }
-  const std::vector<std::string_view> args(write.args().begin(), write.args().end());
+  const std::vector<std::string_view> args = write.args();
   const Command* const command = CommandTable::Get().Find(args);
   KIWI_CHECK(command != nullptr, "an internal write that the table does not know");
   if (!pacer_.Fetch(*command, args, write.db())) return false;

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/check.h"
 #include "base/numbers.h"
 #include "base/runtime/future.h"
 #include "commands/acl/users.h"
@@ -15,6 +16,10 @@
 namespace kiwi::engine {
 
 namespace {
+
+std::vector<std::string_view> ViewsOf(const std::vector<std::string>& args) {
+  return {args.begin(), args.end()};
+}
 
 Status StaleUserError() {
   return {StatusCode::kFailedPrecondition,
@@ -58,38 +63,41 @@ std::string ToResp(const WriteResult& result) {
   return result.ok() ? result->resp : "-" + std::string(result.status().message()) + "\r\n";
 }
 
-InternalWrite::InternalWrite(scheduler::Priority priority, int db, std::vector<std::string> args,
-                             Done done)
-    : priority_(priority), db_(db), args_(std::move(args)), done_(std::move(done)) {
-  const std::vector<std::string_view> views(args_.begin(), args_.end());
-  raft::AppendCommand(static_cast<uint64_t>(db), views, &record_);
+InternalWrite::InternalWrite(scheduler::Priority priority, int db, raft::ArgSpan args, Done done)
+    : priority_(priority), db_(db), done_(std::move(done)) {
+  raft::AppendCommand(static_cast<uint64_t>(db), args, &record_);
+}
+
+std::vector<std::string_view> InternalWrite::args() const {
+  raft::RecordReader reader;
+  std::string_view rest = record_;
+  while (!rest.empty()) KIWI_CHECK(reader.Next(&rest), "an internal write is malformed");
+  return reader.command().args;  // The command follows its guard.
 }
 
 void InternalWrite::Propose(raft::Node& node, scheduler::Priority priority, int db,
                             const std::vector<std::string>& args, Done done) {
   // The write deletes itself in Finish. That always happens, because the node completes every
   // proposal with Applied, Skipped or Failed.
-  auto write =
-      std::unique_ptr<InternalWrite>(new InternalWrite(priority, db, args, std::move(done)));
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(priority, db, ViewsOf(args), std::move(done)));
   node.Propose(write.release());
 }
 
 void InternalWrite::ProposeRemoval(raft::Node& node, scheduler::Priority priority, int db,
-                                   std::vector<std::string> args, uint64_t bytes, Done done) {
-  constexpr uint64_t kFastRemovalBytesMax = 256 << 10;
-  auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(priority, db, std::move(args), std::move(done)));
+                                   raft::ArgSpan args, uint64_t bytes, Done done) {
+  auto write =
+      std::unique_ptr<InternalWrite>(new InternalWrite(priority, db, args, std::move(done)));
   write->slow_ = bytes > kFastRemovalBytesMax;
-  const std::vector<std::string_view> views(write->args_.begin(), write->args_.end());
   write->stripes_ =
-      commands::CommandTable::Stripes(*commands::CommandTable::Get().Find(views), views).bits();
+      commands::CommandTable::Stripes(*commands::CommandTable::Get().Find(args), args).bits();
   node.Propose(write.release());
 }
 
 void InternalWrite::ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
-                                std::vector<std::string> args, Done done) {
+                                const std::vector<std::string>& args, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(priority, 0, std::move(args), std::move(done)));
+      new InternalWrite(priority, 0, ViewsOf(args), std::move(done)));
   write->retries_ = true;
   write->bulk_ = true;
   write->growth_ = growth;
@@ -99,7 +107,7 @@ void InternalWrite::ProposeBulk(raft::Node& node, scheduler::Priority priority, 
 void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
                                    ClientWriteScope* client, uint64_t* user_digest, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(scheduler::Priority::kNormal, db, args, std::move(done)));
+      new InternalWrite(scheduler::Priority::kNormal, db, ViewsOf(args), std::move(done)));
   write->client_ = client;
   write->user_digest_ = user_digest;
   write->Guard(client->user().name, *user_digest);
@@ -109,7 +117,7 @@ void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<s
 void InternalWrite::ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
                                    const std::string& user, uint64_t user_digest, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
-      new InternalWrite(scheduler::Priority::kNormal, 0, args, std::move(done)));
+      new InternalWrite(scheduler::Priority::kNormal, 0, ViewsOf(args), std::move(done)));
   write->Guard(user, user_digest);
   node.Propose(write.release());
 }

@@ -110,14 +110,16 @@ class InternalWrite final : public raft::Proposal {
   // write, such as which keys to expire. Call Node::Kick once after a series of calls.
   static void Propose(raft::Node& node, scheduler::Priority priority, int db,
                       const std::vector<std::string>& args, Done done);
-  // Like Propose, for the removal of expired or evicted keys that take `bytes`. A small removal is
-  // not slow, so it does not take the other writes of its entry from a net loop to a worker.
+  // Like Propose, for the removal of expired or evicted keys that take `bytes`. Up to
+  // kFastRemovalBytesMax, it does not take the other writes of its entry from a net loop to a
+  // worker.
+  static constexpr uint64_t kFastRemovalBytesMax = 256 << 10;
   static void ProposeRemoval(raft::Node& node, scheduler::Priority priority, int db,
-                             std::vector<std::string> args, uint64_t bytes, Done done);
+                             raft::ArgSpan args, uint64_t bytes, Done done);
   // Proposes a bulk write, which lets other writes go first. `growth` is the memory that it adds,
   // in bytes. Call Node::WakeLog once after a series of calls.
   static void ProposeBulk(raft::Node& node, scheduler::Priority priority, uint64_t growth,
-                          std::vector<std::string> args, Done done);
+                          const std::vector<std::string>& args, Done done);
   // Proposes a write that is skipped unless the client's ACL user still has the digest
   // `*user_digest`. If it is skipped, `*user_digest` is set to the current digest. Otherwise the
   // write reports its log index to `client`. Both pointers must stay valid until `done` is called.
@@ -130,7 +132,7 @@ class InternalWrite final : public raft::Proposal {
 
   // --- for the applier ---
   int db() const { return db_; }
-  const std::vector<std::string>& args() const { return args_; }
+  std::vector<std::string_view> args() const;  // They point into records().
   std::optional<raft::Guard> guard() const;
   // Ends the write, which was applied in the entry at `log_index`. `reply` is in RESP2.
   void Applied(std::string reply, uint64_t log_index);
@@ -150,13 +152,12 @@ class InternalWrite final : public raft::Proposal {
   void Failed(raft::ProposalError error) override;
 
  private:
-  InternalWrite(scheduler::Priority priority, int db, std::vector<std::string> args, Done done);
+  InternalWrite(scheduler::Priority priority, int db, raft::ArgSpan args, Done done);
   void Guard(const std::string& user, uint64_t digest);
   void Finish(WriteResult result);
 
   const scheduler::Priority priority_;
   const int db_;
-  const std::vector<std::string> args_;
   std::string record_;
   Done done_;
   std::optional<std::string> guard_user_;

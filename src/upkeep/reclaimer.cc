@@ -1,6 +1,7 @@
 #include "upkeep/reclaimer.h"
 
 #include <algorithm>
+#include <string_view>
 #include <unordered_map>
 #include <utility>
 
@@ -191,10 +192,10 @@ void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
     bytes += key.key.size();
     args.push_back(std::move(key.key));
     if (bytes < kRecordBytesMax && args.size() <= kRecordKeysMax) continue;
-    for (auto& [db, full] : std::exchange(by_db, {})) Propose(db, std::move(full), round);
+    for (const auto& [db, full] : std::exchange(by_db, {})) Propose(db, full, round);
     bytes = 0;
   }
-  for (auto& [db, args] : by_db) Propose(db, std::move(args), round);
+  for (const auto& [db, args] : by_db) Propose(db, args, round);
 }
 
 void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes,
@@ -221,9 +222,10 @@ void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> ha
 }
 
 // The writes of a round may share an entry, so each is judged by the size of the whole round.
-void Reclaimer::Propose(int db, std::vector<std::string> args, const RoundRef& round) {
+void Reclaimer::Propose(int db, const std::vector<std::string>& args, const RoundRef& round) {
+  const std::vector<std::string_view> views(args.begin(), args.end());
   engine::InternalWrite::ProposeRemoval(
-      node_, scheduler::Priority::kNormal, db, std::move(args), round->expired_bytes,
+      node_, scheduler::Priority::kNormal, db, views, round->expired_bytes,
       [round](const engine::WriteResult& reply) { round->Note(reply); });
 }
 

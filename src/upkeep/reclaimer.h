@@ -56,7 +56,7 @@ class Reclaimer {
   void ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired, const RoundRef& round);
   // Proposes the removal of the expired fields in `hashes`, split across as many writes as needed.
   void ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes, const RoundRef& round);
-  void Propose(int db, std::vector<std::string> args, const RoundRef& round);
+  void Propose(int db, const std::vector<std::string>& args, const RoundRef& round);
 
   raft::Node& node_;
   keyspace::Keyspace& keyspace_;

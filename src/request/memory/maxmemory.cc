@@ -93,7 +93,6 @@ constexpr uint64_t kSpareBytes = 4 << 10;
 // EvictAhead frees at least this much at a time, because a round has a fixed cost.
 constexpr uint64_t kRoundBytesMin = 64 << 10;
 constexpr uint64_t kHeadroomMax = 4 << 20;
-constexpr uint64_t kFastRemovalBytesMax = 256 << 10;  // See InternalWrite::ProposeRemoval.
 
 // Returns the memory that EvictAhead keeps free, so that a burst of writes need not wait for it.
 // Returns 0 for a limit below 1 MB, because write reservations would use up most of such a small
@@ -307,8 +306,9 @@ std::vector<Evictor::Victim> Evictor::Choose(EvictionPolicy policy, const KeyTot
   std::ranges::make_heap(sample, {}, &Candidate::score);
 
   // A net loop keeps its records small enough to apply them itself.
-  const uint64_t record_bytes_max =
-      engine::ThreadMayBlock() == MayBlock::kNo ? kFastRemovalBytesMax : UINT64_MAX;
+  const uint64_t record_bytes_max = engine::ThreadMayBlock() == MayBlock::kNo
+                                        ? engine::InternalWrite::kFastRemovalBytesMax
+                                        : UINT64_MAX;
   const size_t one_in = SamplesPerVictim(*keyspace_, policy);
   size_t evictable = sample.size();
   std::vector<Victim> victims;
@@ -344,7 +344,7 @@ uint64_t Evictor::Propose(std::vector<Victim> victims, uint64_t chosen_at,
   uint64_t total = 0;
   while (!victims.empty()) {
     const int db = victims.front().db;
-    std::vector<std::string> args;
+    std::vector<std::string_view> args;
     args.reserve(2 + victims.size());
     args.emplace_back(commands::kEvictCommand);
     args.emplace_back(since);
@@ -370,8 +370,8 @@ uint64_t Evictor::Propose(std::vector<Victim> victims, uint64_t chosen_at,
     };
     budget_->Freeing(bytes);
     total += bytes;
-    engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, std::move(args),
-                                          bytes, std::move(done));
+    engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, args, bytes,
+                                          std::move(done));
   }
   ClearBounded(&names_);
   return total;

@@ -134,7 +134,7 @@ void Upload::Propose(const Piece& piece) {
   }
   add(args_.arguments[piece.argument], piece.begin, piece.end);
   engine::InternalWrite::ProposeBulk(
-      node_, batch_.priority(), piece.growth, std::move(call),
+      node_, batch_.priority(), piece.growth, call,
       [this, piece](const engine::WriteResult& result) { OnReply(piece, result); });
   node_.WakeLog();
 }

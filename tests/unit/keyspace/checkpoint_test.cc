@@ -115,7 +115,7 @@ TEST(Checkpoint, SurvivesTheRemovalOfMostKeysOfASlot) {
     const std::string at_begin = Picture(keyspace);
     Begin(keyspace, checkpointer, 1);
     files.before_append = [&] {
-      if (checkpointer.progress().pages_written == 0) return;
+      if (checkpointer.progress().pages_written == 0 || std::cmp_equal(db.size(), kept)) return;
       for (int i = kept; i < 3000; ++i) db.Delete(key(i));
     };
     ASSERT_TRUE(checkpointer.Run().ok());

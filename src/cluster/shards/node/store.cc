@@ -45,14 +45,14 @@ std::shared_ptr<const ShardState> Store::state() const {
   return state_;
 }
 
-void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
+void Store::Propose(const std::vector<std::string>& args, Done done, uint64_t growth) {
   auto on_reply = [done = std::move(done)](const engine::WriteResult& reply) {
     done(StatusOfReply(reply));
   };
   if (growth == 0) {
     engine::InternalWrite::Propose(node_, scheduler::Priority::kHigh, 0, args, std::move(on_reply));
   } else {
-    engine::InternalWrite::ProposeBulk(node_, scheduler::Priority::kNormal, growth, std::move(args),
+    engine::InternalWrite::ProposeBulk(node_, scheduler::Priority::kNormal, growth, args,
                                        std::move(on_reply));
   }
   node_.WakeLog();

@@ -54,7 +54,7 @@ class Store final : public keyspace::MetadataListener {
   // - kUnavailable, if the proposal has failed. The command may still take effect.
   // `growth` is the number of bytes that the command adds to the keyspace. If it is not 0, the
   // command gets a lower priority and yields to client writes.
-  void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
+  void Propose(const std::vector<std::string>& args, Done done, uint64_t growth = 0);
   // Works like Propose, but `done` gets kBusy if the actor's metadata item has changed by the time
   // the command is applied.
   void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
