@@ -68,6 +68,19 @@ def test_every_node_serves_beside_one_hung_disk(start_cluster, role, fsync):
 
 
 @pytest.mark.slow
+def test_a_shard_serves_beside_its_leaders_hung_disk(start_shards):
+    shards = start_shards(shards=1, nodes=3, args=REAL_FAULTS | STEADY)
+    hung = shards.leader(0)
+    hang(hung)
+    assert shards.command("INCR", "n") == 1
+    shards.clusters[0].leader(other_than=hung)
+    assert shards.command("INCR", "n") == 2
+    with hung.client() as client:
+        assert client.pipeline([("READONLY",), ("GET", "n")]) == ["OK", b"2"]
+    heal(hung)
+
+
+@pytest.mark.slow
 @pytest.mark.probed
 def test_a_node_stops_serving_once_too_many_entries_wait_for_its_disk(start_cluster):
     cluster = start_cluster(REAL_FAULTS | STEADY, metrics=True)
