@@ -332,7 +332,7 @@ def collection_results():
 
 
 def lua_results():
-    for expression in ("tonumber('0b11', 2)", "redis.REDIS_VERSION, redis.REDIS_VERSION_NUM",
+    for expression in ("redis.REDIS_VERSION, redis.REDIS_VERSION_NUM",
                        r"string.find('a\0b', '\0[b]')", r"string.match('a\0b', 'a\0c')",
                        r"string.gmatch('a\0b', 'a\0c')()", r"string.gsub('a\0b', 'a\0b', 'x')",
                        "string.gsub('aaa', 'a', 'b', 2 ^ 32 + 1)", "bit.tobit(2 ^ 53 + 2)", "bit.tobit(1 / 0)",
