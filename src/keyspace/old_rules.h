@@ -88,6 +88,8 @@ inline constexpr OldRule kFullLuaHeap{kLevelOfVersion11};
 inline constexpr OldRule kFewerCommandsGrow{kLevelOfVersion11};
 // The ACL categories @admin and @dangerous have no search commands.
 inline constexpr OldRule kHarmlessSearch{kLevelOfVersion11};
+// tonumber leaves the prefix 0b to the C library, which accepts it from glibc 2.38 on.
+inline constexpr OldRule kLibraryParsesBinary{kLevelOfVersion11};
 // The error for a regular expression in a JSON path says that they are not supported.
 inline constexpr OldRule kNoJsonPatterns{kLevelOfVersion11};
 // MAXLEN trims unread events without a record of the loss, and must fit a quarter of maxmemory.

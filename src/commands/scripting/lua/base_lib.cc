@@ -166,7 +166,8 @@ int ToNumber(lua_State* L) {
   // strtoul accepts the prefix 0b only from glibc 2.38 on.
   if (lua_gettop(L) > 1 && lua_type(L, 1) == LUA_TSTRING &&
       static_cast<int>(luaL_optinteger(L, 2, 10)) == 2 &&
-      UpToNul(StringAt(L, 1)).find_first_of("bB") != std::string_view::npos) {
+      UpToNul(StringAt(L, 1)).find_first_of("bB") != std::string_view::npos &&
+      !Follows(L, keyspace::old::kLibraryParsesBinary)) {
     lua_pushnil(L);
     return 1;
   }

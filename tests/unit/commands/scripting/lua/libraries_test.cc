@@ -1,9 +1,11 @@
 // Compares the sandbox's modules with the results of Redis 7.0.
 #include <gtest/gtest.h>
 
+#include <cstdlib>
 #include <string>
 
 #include "commands/scripting/lua/interpreter.h"
+#include "keyspace/old_rules.h"
 
 namespace kiwi::lua {
 namespace {
@@ -19,15 +21,15 @@ class NoHost : public Host {
 class LibrariesTest : public ::testing::Test {
  protected:
   // Returns the expression's value as text, or its error without the location.
-  std::string Eval(const std::string& expression) {
+  std::string Eval(const std::string& expression, uint64_t level = keyspace::kNewestFeatureLevel) {
     const std::string text = "local r = {pcall(function() return " + expression +
                              " end)} for i = 2, #r do r[i] = tostring(r[i]) end return "
                              "table.concat(r, ' ', 2)";
     std::string out;
     resp::ReplyWriter reply(&out, 2);
     static uint64_t id = 0;
-    interpreter_.Call({.id = ++id, .text = text}, {.name = "sha", .budget = 100'000'000}, host_,
-                      reply);
+    interpreter_.Call({.id = ++id, .text = text, .feature_level = level},
+                      {.name = "sha", .budget = 100'000'000}, host_, reply);
     if (out[0] != '$') return out;
     const size_t begin = out.find('\n') + 1;
     std::string value = out.substr(begin, out.size() - begin - 2);
@@ -57,6 +59,12 @@ TEST_F(LibrariesTest, IntegersOutOfRangeAreThoseOfX86) {
   EXPECT_EQ(Eval("string.format('%x %u %x %d', -1, 2^63, 1e30, 1e30)"),
             "ffffffffffffffff 9223372036854775808 0 -9223372036854775808");
   EXPECT_EQ(Eval("string.sub('abc', 1e30), string.rep('a', 1e30)"), "abc ");
+}
+
+TEST_F(LibrariesTest, OnlyOldEntriesLeaveABinaryPrefixToTheCLibrary) {
+  const bool accepted = std::strtoul("0b11", nullptr, 2) == 3;
+  EXPECT_EQ(Eval("tonumber('0b11', 2)", keyspace::kLevelOfVersion11), accepted ? "3" : "nil");
+  EXPECT_EQ(Eval("tonumber('0b11', 2)", keyspace::kLevelOfVersion12), "nil");
 }
 
 TEST_F(LibrariesTest, NanHasOneForm) {
