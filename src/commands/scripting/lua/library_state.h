@@ -30,6 +30,8 @@ class LibraryState {
 
   // Returns the number of values that FindChange compares.
   int64_t values() const { return values_; }
+  // Returns the work of one FindChange, which compares an unchanged table as a block of bytes.
+  int64_t compare_work() const { return std::ssize(objects_) + values_ / 4; }
   size_t memory_bytes() const { return objects_.capacity() * sizeof(Listed); }
 
  private:

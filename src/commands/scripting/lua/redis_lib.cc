@@ -96,7 +96,7 @@ int CallCommand(lua_State* L, bool raise) {
     StopIfLibraryChanged(L);
     if (HeapOf(L).budget > run.compare_at_budget)
       Charge(L, HeapOf(L).budget - run.compare_at_budget);
-    run.compare_at_budget = HeapOf(L).budget - run.library->values();
+    run.compare_at_budget = HeapOf(L).budget - run.library->compare_work();
   }
   t_call.reply.clear();
   const bool uses_reply = overrides::StateOf(L).frame->wanted_results != 0;
