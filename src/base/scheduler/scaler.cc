@@ -150,7 +150,8 @@ int PoolScaler::MaybeShrink(const PoolInput& in) {
     }
   }
   last_shrink_ms_ = in.now_ms;
-  high_since_ms_ = -1;  // The next growth needs a baseline of the smaller pool.
+  high_since_ms_ = -1;               // The next growth needs a baseline of the smaller pool.
+  if (!low) cooldown_until_ms_ = 0;  // The cooldown concerned a larger pool.
   return Change(in, std::max(options_.min, in.threads - options_.shrink_by),
                 low ? ResizeCause::kLowPressure : ResizeCause::kNoGain);
 }
