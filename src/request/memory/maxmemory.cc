@@ -235,6 +235,7 @@ Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const On
     const uint64_t chosen_at = node_->applied_index();
     const uint64_t bytes = Propose(Choose(policy, totals, count, wanted), chosen_at, on_reply);
     outcome.bytes += bytes;
+    if (bytes == 0 && engine::CurrentLoop() != nullptr) break;  // A worker searches further.
     fruitless = bytes == 0 ? fruitless + 1 : 0;
     outcome.exhausted = fruitless == kFruitlessSamplesMax;
     if (outcome.bytes >= bytes_min && Ticks::ToNs(begin, Ticks::Now()) > kEvictNs) break;
