@@ -21,13 +21,18 @@ enum class LoopRole : uint8_t {
   kNone,  // A worker does everything, as for a script that is not fast, MIGRATE or a detached call.
 };
 
+// Returns true if LoopRoleOf would return kRuns.
+inline bool IsFast(const commands::Command& command, commands::Args args) {
+  const commands::CommandSpec& spec = *command.spec;
+  return command.Is(commands::kFast | commands::kCheap) && args.size() <= spec.fast_args_max &&
+         (spec.is_short == nullptr ||
+          (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args)));
+}
+
 // Judges a call by its row and its arguments, which may be malformed.
 inline LoopRole LoopRoleOf(const commands::Command& command, commands::Args args) {
+  if (IsFast(command, args)) return LoopRole::kRuns;
   const commands::CommandSpec& spec = *command.spec;
-  if (command.Is(commands::kFast | commands::kCheap) && args.size() <= spec.fast_args_max &&
-      (spec.is_short == nullptr ||
-       (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args))))
-    return LoopRole::kRuns;
   if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
     return LoopRole::kNone;
   if (command.Is(commands::kBlocking) && spec.blocking->timeout_ms(args)) return LoopRole::kBegins;
@@ -36,10 +41,6 @@ inline LoopRole LoopRoleOf(const commands::Command& command, commands::Args args
   const bool begins = command.Is(commands::kWrite) ||
                       (command.Is(commands::kReadOnly) && !command.Is(commands::kAllStripes));
   return begins ? LoopRole::kBegins : LoopRole::kNone;
-}
-
-inline bool IsFast(const commands::Command& command, commands::Args args) {
-  return LoopRoleOf(command, args) == LoopRole::kRuns;
 }
 
 // Returns true if the call's arguments and the values that it has to read total at most

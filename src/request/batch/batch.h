@@ -347,7 +347,7 @@ class Freshness {
   void Grant(ReadGrant grant) { grant_ = grant; }
   void BeginAwaitingUsers() { users_ = UserWait::kWaiting; }
   // These two end a wait. After a failed wait for the users, the batch continues with its login
-  // unconfirmed (admission.h).
+  // unconfirmed (authorizer.h).
   void OnProof(raft::ReadProof proof);
   void OnRefusal();
 

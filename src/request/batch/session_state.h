@@ -64,7 +64,7 @@ struct SessionServices {
   std::function<void(const SessionState&, const Status& reason)> on_closed;
 };
 
-// The ACL user of a connection, and how the client has logged in. admission.h explains provisional
+// The ACL user of a connection, and how the client has logged in. authorizer.h explains provisional
 // logins.
 class Login {
  public:
