@@ -146,6 +146,7 @@ class Applier final : public raft::StateMachine {
   Status RunCheckpoint(const raft::CheckpointPace& pace) override;
   uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
   bool Receiving() const override { return keyspace_->uploads().any(); }
+  void AbandonCheckpoint() override { checkpointer_->Abandon(); }
   void CancelCheckpoint() override { checkpointer_->Cancel(); }
   void DropCheckpoint() override;
   Result<std::unique_ptr<raft::SnapshotReader>> OpenSnapshot(size_t chunk_bytes) override;

@@ -61,6 +61,8 @@ class CheckpointWriter final : public ObjectSaver {
   // Freezes the state for the next Run. The caller must hold all stripe locks exclusively.
   void Begin(uint64_t applied_index, std::string host);
   Status Run(const CheckpointPace& pace);
+  // Ends the checkpoint that Begin froze, and returns `status`. Run calls this itself.
+  Status End(const Status& status);
   // Makes a Run that is in progress return kAborted soon. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
   // Detaches from the keyspace so that another writer can take over. The caller holds all stripes
@@ -310,7 +312,10 @@ void CheckpointWriter::SaveLeaf(PageHead place, Leaf& leaf) {
 Status CheckpointWriter::Run(const CheckpointPace& pace) {
   KIWI_CHECK(running(), "Begin comes first");
   pace_ = pace;
-  const Status status = starvation_.Protect([this] { return Write(); });
+  return End(starvation_.Protect([this] { return Write(); }));
+}
+
+Status CheckpointWriter::End(const Status& status) {
   active_.store(false, std::memory_order_release);
   // After a failure, the applier may still be inside SaveObject. Lock each stripe once to wait for
   // that call to return. Otherwise the value being saved could stay in the queue and end up in the
@@ -649,7 +654,11 @@ void Checkpointer::Begin(CheckpointMeta meta) {
   impl_->writer->Begin(meta.applied_index, std::move(meta.host));
 }
 
-Status Checkpointer::Run(const CheckpointPace& pace) {
+Status Checkpointer::Run(const CheckpointPace& pace) { return Finish(&pace); }
+
+void Checkpointer::Abandon() { (void)Finish(nullptr); }
+
+Status Checkpointer::Finish(const CheckpointPace* pace) {
   const int64_t begin_ns = SystemClock().MonotonicNs();
   std::shared_ptr<CheckpointWriter> writer;
   {
@@ -662,7 +671,8 @@ Status Checkpointer::Run(const CheckpointPace& pace) {
     impl_->phase = Impl::Phase::kRunning;
     writer = impl_->writer;
   }
-  const Status status = writer->Run(pace);
+  const Status status =
+      pace != nullptr ? writer->Run(*pace) : writer->End({StatusCode::kAborted, "abandoned"});
   MutexLock lock(impl_->mu);
   impl_->phase = Impl::Phase::kIdle;
   impl_->ended.NotifyAll();

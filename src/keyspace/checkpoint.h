@@ -55,6 +55,8 @@ class Checkpointer {
   // microseconds at a time, and pauses only if `pace` asks it to. After an error, the previous
   // checkpoint stays valid.
   Status Run(const CheckpointPace& pace = {});
+  // Call this instead of Run to drop the frozen state. The previous checkpoint stays valid.
+  void Abandon();
 
   // For tests: replaces the data in memory with the last complete checkpoint, as a restart would.
   // Returns kBusy and does nothing if the data has changed since that checkpoint, or if another
@@ -94,6 +96,9 @@ class Checkpointer {
   Progress progress() const;  // any thread
 
  private:
+  // Runs the checkpoint, or abandons it if `pace` is null.
+  Status Finish(const CheckpointPace* pace);
+
   struct Impl;
   std::unique_ptr<Impl> impl_;
 };

@@ -155,6 +155,7 @@ void ClientBatch::ReadRefused() {
 }
 
 bool ClientBatch::sheddable() const {
+  if (session().closed() || session().abandoned()) return Batch::sheddable();
   for (size_t i = pass.begin; i < pass.next; ++i) {
     if (path_.admission.WaitsAtOpenCircuit(session(), requests[i])) return false;
   }
@@ -176,6 +177,12 @@ void BatchRunner::RunPass(Batch& batch) {
   // faulty read must still abort its transaction.
   if (batch.session().abandoned() && !batch.detached && !batch.next_has_blocked() &&
       !batch.session().in_transaction() && batch.requests.only_reads()) [[unlikely]] {
+    batch.pass.next = batch.requests.size();
+    return Complete(batch);
+  }
+  // A held request has no effect once its client has left, even if the circuit has closed since.
+  if (std::exchange(batch.pass.held, false) && !batch.WantsRetry()) [[unlikely]] {
+    batch.session().CloseAfterReply();
     batch.pass.next = batch.requests.size();
     return Complete(batch);
   }

@@ -555,10 +555,11 @@ void Session::Tick(int64_t now_ms) {
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kHandoverMs &&
       !record_->Has(connection::ClientRecord::kBlocked))
     path_.parked.Interrupt(id());
-  // Nor may it keep one of maxclients while a disk hangs. An election gets time to end.
+  // Nor may it keep one of maxclients while a disk hangs, or the workers are overloaded.
   constexpr int64_t kLeftMs = 2000;
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kLeftMs &&
-      (batch_.watched.waits(Circuit::kLog) || !path_.breaker.all_closed()))
+      (batch_.watched.waits(Circuit::kLog) || batch_.watched.waits(Circuit::kWorkers)) &&
+      !path_.breaker.all_closed())
     return CloseSoon("it left while it waited");
   if (const ClientLimit limit = buffers_.CheckProgress(*connection_, in_flight_, now_ms);
       limit != ClientLimit::kNone)

@@ -59,7 +59,9 @@ void AwaitRedirects(Components& parts, int64_t deadline_ns) {
     if (node.is_leader() || !parts.client_gate.serves()) return true;  // There is no target.
     bool uninformed = false;
     parts.registry.ForEach([&](const connection::ClientRecord& client) {
-      uninformed |= client.Has(connection::ClientRecord::kNeedsRedirect) && !client.subscribed();
+      using enum connection::ClientRecord::Flag;
+      uninformed |= client.Has(kNeedsRedirect) && !client.subscribed() && !client.Has(kReplica) &&
+                    !client.Has(kMonitor);
     });
     return !uninformed &&
            node.runtime().NowNs() - parts.path.admission.redirected_ns() > kSlotMapRefreshNs;

@@ -94,10 +94,9 @@ config::Rows ClientRows(ClientOptions& o) {
             "Stop executing commands of a connection while it has more unsent replies than this."),
       Enum("network.unknown-outcome", &o.reports_unknown, "close", "close|error", kMutable,
            "How to answer a client if this node cannot determine whether its write took effect. "
-           "close: "
-           "the connection is closed, as if Redis had crashed; error: the reply is -UNKNOWN, and a "
-           "node "
-           "that cannot serve answers -LOADING instead of closing its connections."),
+           "close: the connection is closed, as if Redis had crashed; error: the reply is "
+           "-UNKNOWN, and a node that cannot serve answers commands on keys with -LOADING instead "
+           "of closing their connections."),
       Enum(
           "raft.read-consistency", &o.reads.level, "linearizable", "linearizable|bounded|any",
           kMutable,

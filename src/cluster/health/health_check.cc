@@ -183,6 +183,7 @@ Status HealthCheck::Start() {
 
 void HealthCheck::NoteShutdown() {
   shutting_down_ = true;
+  if (!thread_.started()) return;  // The start has failed, so the Raft node may not be open.
   // Tell the members now, because the node may be gone before the next tick.
   Current();
   AskMembers(HealthOf(local_.node().id()).value_or(MemberHealth()));

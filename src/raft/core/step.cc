@@ -139,6 +139,8 @@ void Core::StepLeader(Message& m) {
       HandleReadIndex(m);
       break;
     case MessageType::kTransferLeader:
+      // Only a fresh entry proves that the target's disk works. A follower cannot append one.
+      if (m.context != id() && IsVoter(conf_, m.context)) (void)Propose(nullptr);
       (void)StartTransfer(m.context);
       break;
     case MessageType::kRecovery:

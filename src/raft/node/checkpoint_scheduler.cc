@@ -325,11 +325,14 @@ void CheckpointScheduler::Thread() {
       if (!frozen) return;
       meta = *std::move(frozen);
     }
-    callbacks_.sync_log(meta.index);
-    if (stopping_) machine_->CancelCheckpoint();  // The log may lack the checkpoint's entries.
+    Status status = callbacks_.sync_log(meta.index);
     const int64_t start_ns = clock_->MonotonicNs();
-    // A scratch checkpoint never pauses, because the log grows in memory while a member waits.
-    Status status = options_.log_on_disk ? RunPaced(meta.index) : machine_->RunCheckpoint({});
+    if (status.ok()) {
+      // A scratch checkpoint never pauses, because the log grows in memory while a member waits.
+      status = options_.log_on_disk ? RunPaced(meta.index) : machine_->RunCheckpoint({});
+    } else {
+      machine_->AbandonCheckpoint();
+    }
     if (status.ok()) status = callbacks_.written(meta, keeps_log());
     if (IsFailure(status) && !stopping_) {
       KIWI_LOG(kError, "cannot write a checkpoint, {} until one succeeds index={} error=\"{}\"",

@@ -97,8 +97,9 @@ class CheckpointScheduler {
 
   // Called on the checkpoint thread, unless stated otherwise.
   struct Callbacks {
-    // Waits until the log is durable up to the index of the checkpoint about to be written.
-    std::function<void(LogIndex)> sync_log;
+    // Waits until the log is durable up to the index of the checkpoint about to be written. An
+    // error abandons the checkpoint.
+    std::function<Status(LogIndex)> sync_log;
     // Called when a checkpoint is durable. Returning an error makes the checkpoint count as failed.
     std::function<Status(const SnapshotMeta&, bool keeps_log)> written;
     // Returns true if another member or an archiver reads the log. Called by the applier, and must

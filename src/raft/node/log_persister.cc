@@ -213,15 +213,26 @@ void LogPersister::DelayForGroupCommit() {
 
 // --- Compaction ---
 
-void LogPersister::AwaitSynced(LogIndex index) {
-  runtime::System().Never().Poll(
-      [&] { return parts_.driver->stored_index() >= index || parts_.checkpoints->stopping(); });
+Status LogPersister::AwaitSynced(LogIndex index) {
+  // A frozen checkpoint keeps every value that changes, so it must not wait for long.
+  Status stored;
+  runtime::System().Never().Poll([&] {
+    if (parts_.driver->stored_index() >= index) return true;
+    if (parts_.checkpoints->stopping()) {
+      stored = {StatusCode::kAborted, "the server is shutting down"};
+    } else if (parts_.driver->storage_failed() || parts_.progress->disk_stalled()) {
+      stored = {StatusCode::kUnavailable, "the Raft log cannot store the applied entries yet"};
+    }
+    return !stored.ok();
+  });
+  KIWI_RETURN_IF_ERROR(stored);
   const auto done = [&] {
     return parts_.writer->synced() >= index || parts_.driver->storage_failed() ||
            parts_.driver->stopping();
   };
   if (!done()) parts_.writer->SyncNow();
   runtime::System().Never().Poll(done);
+  return {};
 }
 
 Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) {

@@ -40,6 +40,7 @@
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
+#include "raft/node/progress_watch.h"
 #include "raft/node/proposer.h"
 #include "raft/node/raft_driver.h"
 
@@ -101,6 +102,7 @@ class LogPersister {
     RaftDriver* driver = nullptr;
     ApplyScheduler* applier = nullptr;
     const AppliedState* applied = nullptr;
+    const ProgressWatch* progress = nullptr;
   };
 
   LogPersister(const NodeOptions& options, Parts parts)
@@ -128,10 +130,11 @@ class LogPersister {
   // apply the entries that this commits.
   void Flush();
 
-  // Waits until the log has the applied entries up to `index`, unless the checkpoints are stopped.
-  // Then syncs it, whatever the fsync mode. Does not wait for that sync if the node stops or the
-  // log has failed, because a checkpoint is then the only way to save the data.
-  void AwaitSynced(LogIndex index);
+  // Waits until the log has the applied entries up to `index`. Fails if the log fails or stalls
+  // first, and returns kAborted if the checkpoints are stopped first. Then syncs the log, whatever
+  // the fsync mode. Does not wait for that sync if the node stops or the log has failed, because a
+  // checkpoint is then the only way to save the data.
+  Status AwaitSynced(LogIndex index);
   // Call once a checkpoint is durable. Records it in the log, and compacts the log up to it unless
   // `keeps_log` is set. If this returns an error, the checkpoint counts as failed.
   Status OnCheckpointWritten(const SnapshotMeta& meta, bool keeps_log) KIWI_EXCLUDES(mu_);

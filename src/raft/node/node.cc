@@ -89,7 +89,8 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                             .proposer = &proposer_,
                             .driver = &driver_,
                             .applier = &applier_,
-                            .applied = &applied_}),
+                            .applied = &applied_,
+                            .progress = &progress_}),
       replicas_(options_, &driver_, &writer_, &runtime_),
       handover_(options_, &driver_, &progress_, clock) {}
 
@@ -105,7 +106,7 @@ Status Node::Open() {
   if (Status opened = applier_.Open(); !opened.ok() && !poison_.holds()) return opened;
   KIWI_RETURN_IF_ERROR(persister_.Start(peers_));
   KIWI_RETURN_IF_ERROR(checkpoints_.Start(
-      {.sync_log = [this](LogIndex index) { persister_.AwaitSynced(index); },
+      {.sync_log = [this](LogIndex index) { return persister_.AwaitSynced(index); },
        .written = std::bind_front(&LogPersister::OnCheckpointWritten, &persister_),
        .log_has_readers =
            [this](const SnapshotMeta& meta) {

@@ -152,6 +152,8 @@ class StateMachine {
   // then makes the frozen state durable on the checkpoint thread, while Apply continues.
   virtual bool BeginCheckpoint(const SnapshotMeta& meta, MayBlock may_block) = 0;
   virtual Status RunCheckpoint(const CheckpointPace& pace) = 0;
+  // Drops the frozen state, in place of RunCheckpoint.
+  virtual void AbandonCheckpoint() {}
   // Returns the approximate size of a checkpoint of the current state. Thread-safe.
   virtual uint64_t StateBytes() const { return 0; }
   // Returns true while a large value is arriving in pieces. Thread-safe.

@@ -99,6 +99,7 @@ void Pass::Clear() {
   begin = next = 0;
   needs_worker = false;
   freshness = {};
+  held = false;
   awaited_slots_version = 0;
   applied = {};
   ClearBounded(&log.encoded);

@@ -445,6 +445,7 @@ struct Pass {
 
   // --- Admission, for the rest of the batch ---
   Freshness freshness;
+  bool held = false;  // An open circuit has kept the next request from running.
   uint64_t awaited_slots_version =
       0;  // The value of slots_version at the last wait for a handover.
 

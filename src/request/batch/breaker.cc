@@ -224,7 +224,8 @@ config::Rows BreakerRows(BreakerSettings& o) {
   return {
       Bool("runtime.breaker.enabled", &o.circuit.enabled, kFromField, kMutable,
            "Circuit breaker: while too many requests of a priority wait in vain for the log or for "
-           "a worker, answer those that would wait there with -TRYAGAIN at once."),
+           "a worker, answer those that would wait there with -TRYAGAIN at once. The requests of "
+           "users who run job queues, and PUBLISH, are held instead."),
       Int("runtime.breaker.window-ms", &o.circuit.window_ms, kFromField, 100, 3600000, kMutable,
           "Milliseconds over which requests and failures are counted. Requests that a connection "
           "sends together count as one."),

@@ -162,7 +162,8 @@ Step Admission::AtOpenCircuit(Batch& batch, Circuit circuit) const {
     runtime::Runtime& runtime = node_->runtime();
     if (*runtime.stopping())
       return batch.RejectVerbatim(engine::ProposalErrorText(raft::ProposalError::kShutdown));
-    if (batch.WantsRetry())
+    batch.pass.held = batch.WantsRetry();
+    if (batch.pass.held)
       return batch.AwaitAfterReplies([&runtime] { return Event{{}, runtime.After(kHoldPause)}; });
     batch.session().CloseAfterReply();
   }
@@ -188,11 +189,12 @@ std::string Admission::ChangeError() const {
 bool Admission::ClosesInstead(const Batch& batch, const Request& request,
                               std::string_view error) const {
   if (request.command == nullptr || resp::ErrorCode(error) != "LOADING") return false;
+  if (batch.session().import_id() != 0) return false;  // An import cannot resume after a close.
   const Command& command = *request.command;
   if (command.Is(Special::kSubscribe) || command.Is(Special::kPublish)) return true;
   // These clients have asked for errors, or can still read here. Operators need the reason.
   const SessionState& session = batch.session();
-  if (session.reports_unknown() || session.import_id() != 0 || node_->driver().fails_fast() ||
+  if (session.reports_unknown() || node_->driver().fails_fast() ||
       session.consistency().level != commands::ReadLevel::kLinearizable ||
       command.Is(commands::kAdmin))
     return false;
@@ -223,7 +225,8 @@ std::optional<Step> Admission::Place(Batch& batch, Request& request) {
 void Admission::NotePlacement(connection::ClientRecord& client, const Placement& placement) {
   constexpr auto kFlag = connection::ClientRecord::kNeedsRedirect;
   if (placement.error.empty()) {
-    if (!client.Has(kFlag) && node_->is_leader()) client.SetFlag(kFlag, true);
+    if (const bool leads = node_->is_leader(); client.Has(kFlag) != leads)
+      client.SetFlag(kFlag, leads);
   } else if (resp::ErrorCode(placement.error) == "MOVED" && !node_->is_leader()) {
     redirected_ns_.store(node_->runtime().NowNs(), std::memory_order_relaxed);
     client.SetFlag(kFlag, false);

@@ -4,6 +4,7 @@ Each move raises the token's serial number. A query must not find a lower number
 query had found, before it began. The holder of a token has a share of 1, so the SUM of the shares never changes.
 """
 import collections
+import contextlib
 import json
 import random
 import threading
@@ -140,9 +141,12 @@ class SearchRun:
             self.stop.set()
             join_all(threads)
         chance = random.Random(self.seed)
+
+        def answers(server):
+            with contextlib.suppress(ConnectionError), server.client() as client:  # A node that lags closes it.
+                return not self.query(client, chance)
         for server in self.nodes.servers:
-            with server.client() as client:
-                wait_until(f"{server} answers", lambda: self.wrong or not self.query(client, chance))
+            wait_until(f"{server} answers", lambda: self.wrong or answers(server))
         print(f"clients: {dict(self.counts)}; faults: {dict(self.nemesis.count)}")
         if self.wrong:
             raise WrongAnswer("\n".join(self.wrong[:10]))
