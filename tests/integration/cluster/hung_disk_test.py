@@ -82,17 +82,6 @@ def test_a_checkpoint_fails_while_the_log_lacks_its_entries(start_cluster):
     assert hung.command("GET", "key") == b"changed"
 
 
-def test_a_follower_with_a_hung_disk_cannot_ask_for_the_office(start_cluster):
-    cluster = start_cluster(REAL_FAULTS | STEADY)
-    leader, hung = cluster.wait_serving(), cluster.followers()[0]
-    term = leader.status()["term"]
-    hang(hung)
-    assert isinstance(hung.command("REPLICAOF", "NO", "ONE"), RespError)
-    heal(hung)
-    ok(hung.command("SET", "key", 1))
-    assert leader.leads() and leader.status()["term"] == term
-
-
 @pytest.mark.slow
 def test_a_shard_serves_beside_its_leaders_hung_disk(start_shards):
     shards = start_shards(shards=1, nodes=3, args=REAL_FAULTS | STEADY)

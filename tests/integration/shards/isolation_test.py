@@ -41,7 +41,8 @@ def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
         ok(former.command("AUTH", "former", "secret"))
         listener.command("SUBSCRIBE", "news")
         assert "fenced" in error_of(former.command("SHARD", "DRAIN", 2))
-        assert "removed" in error_of(former.command("PUBLISH", "news", "forged"))
+        with pytest.raises(ConnectionError):  # Redis never refuses PUBLISH, so the node closes the connection.
+            former.command("PUBLISH", "news", "forged")
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 

@@ -76,7 +76,7 @@ TEST_F(AllMethodsTest, MalformedRequestGetsAnError) {
     for (const rpc::Spec& method : carrier.methods) {
       // The requests of these methods are plain strings, which the carrier cannot check.
       const bool takes_any = method.name == "members.settings" || method.name == "leader.echo" ||
-                             method.name == "keys.accesses";
+                             method.name == "keys.accesses" || method.name == "clients.queue-user";
       for (const std::string& request : malformed) {
         EXPECT_EQ(Call(carrier, method, request).code(),
                   takes_any ? StatusCode::kOk : StatusCode::kSerialization)

@@ -127,12 +127,16 @@ TEST_F(FailoverTest, FollowerWithHungDiskAppliesButWritesNoCheckpoint) {
   Propose(node, write);
   WaitUntil([&] { return write.applied.load(); }, "the follower answers its client");
   node.applier().RequestCheckpoint();
-  WaitUntil([&] { return node.progress().disk_stalled(); }, "the disk counts as stalled");
-  EXPECT_EQ(node.checkpoints_done(), 0u);
+  WaitUntil([&] { return node.checkpoints_done() != 0; }, "the checkpoint is abandoned");
+  EXPECT_TRUE(node.progress().disk_stalled());
+  EXPECT_EQ(node.checkpoints().stats().succeeded, 0u);
   EXPECT_LT(node.driver().synced_index(), node.applied_index());
   EXPECT_FALSE(node.progress().writes_stalled() || node.progress().behind_disk());
   cluster.host(follower).log().hangs = false;
-  WaitUntil([&] { return node.checkpoints_done() == 1; }, "the checkpoint follows the log");
+  WaitUntil([&] { return !node.progress().disk_stalled(); }, "the disk works again");
+  node.applier().RequestCheckpoint();
+  WaitUntil([&] { return node.checkpoints().stats().succeeded != 0; },
+            "a checkpoint follows the log");
   ExpectApplied("once", 1);
 }
 

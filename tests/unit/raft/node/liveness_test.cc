@@ -98,13 +98,18 @@ TEST(LivenessTest, ForwardedWriteIsAnsweredWhenLocalDiskFails) {
   Node& node = group.node(follower);
   WaitUntil([&] { return node.applied_index() >= group.node(leader).applied_index(); },
             "the follower has what there is");
-  // The others commit the write, but this node cannot apply it until its log has it.
+  // The others must not commit the write first, because this node would then apply it from memory.
+  const auto hang_others = [&](bool hangs) {
+    for (const NodeId id : {1, 2, 3}) group.host(id).log().hangs = hangs && id != follower;
+  };
+  hang_others(true);
   group.host(follower).log().full = true;
   Write write("under way");
   Propose(node, write);
   WaitUntil([&] { return write.done(); }, "the write is answered");
   EXPECT_TRUE(write.failed);
 
+  hang_others(false);
   group.host(follower).log().full = false;
   Names& machine = group.host(follower).machine();
   WaitUntil([&] { return machine.names() == group.host(leader).machine().names(); },

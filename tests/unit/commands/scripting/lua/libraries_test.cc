@@ -63,8 +63,9 @@ TEST_F(LibrariesTest, IntegersOutOfRangeAreThoseOfX86) {
 
 TEST_F(LibrariesTest, OnlyOldEntriesLeaveABinaryPrefixToTheCLibrary) {
   const bool accepted = std::strtoul("0b11", nullptr, 2) == 3;
-  EXPECT_EQ(Eval("tonumber('0b11', 2)", keyspace::kLevelOfVersion11), accepted ? "3" : "nil");
-  EXPECT_EQ(Eval("tonumber('0b11', 2)", keyspace::kLevelOfVersion12), "nil");
+  EXPECT_EQ(Eval("tostring(tonumber('0b11', 2))", keyspace::kLevelOfVersion11),
+            accepted ? "3" : "nil");
+  EXPECT_EQ(Eval("tostring(tonumber('0b11', 2))", keyspace::kLevelOfVersion12), "nil");
 }
 
 TEST_F(LibrariesTest, NanHasOneForm) {
