@@ -188,7 +188,8 @@ Result<identity::Job> PlanAutomaticJob(identity::Nodes& nodes, const identity::N
                         SurveyCluster(nodes, context.contacts, {}, shards::kNoShard));
   std::vector<shards::ShardId> recovered;
   for (const auto& [id, group] : cluster.groups) {
-    if ((id == own || own == shards::kFirstShard) && identity::MayRecoverAutomatically(group.nodes))
+    if (identity::MayRecoverAutomatically(group.nodes) &&
+        (id == own || (own == shards::kFirstShard && !identity::HoldsJob(nodes, group.nodes))))
       recovered.push_back(id);
   }
   if (std::ranges::count(recovered, own) == 0) return needs_operator;

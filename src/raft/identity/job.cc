@@ -264,6 +264,14 @@ bool AwaitsFirstShard(Nodes& nodes, std::span<const Surveyed> surveyed, uint64_t
   });
 }
 
+bool HoldsJob(Nodes& nodes, std::span<const Surveyed> surveyed) {
+  return std::ranges::any_of(surveyed, [&nodes](const Surveyed& node) {
+    if (!node.view) return false;
+    const Result<JobStatus> status = nodes.Ask(node.address, kReadJob);
+    return status.ok() && status->job && !status->blocked;
+  });
+}
+
 bool PlansAutomatically(const NodeView& self) {
   const std::vector<raft::NodeId>& voters = self.membership.voters;
   return voters.empty() ? self.disk == Disk::kEmpty : voters.front() == self.self.id;

@@ -143,6 +143,9 @@ bool MayRecoverAutomatically(std::span<const Surveyed> nodes);
 // leader. Nothing in that shard changes until then, so shard 1 may recover without its leader.
 // `surveyed` is the result of SurveyGroup, and `listed` is the shard's generation in the directory.
 bool AwaitsFirstShard(Nodes& nodes, std::span<const Surveyed> surveyed, uint64_t listed);
+// Returns true if a node of the shard holds a job. Shard 1 must leave such a shard out of its
+// automatic job, because the two jobs would block each other.
+bool HoldsJob(Nodes& nodes, std::span<const Surveyed> surveyed);
 // Returns true if this node plans the automatic recovery of its shard: it is the voter with the
 // lowest id. Also returns true for a member that still awaits its data and so knows no roles; it
 // must look them up in its survey.

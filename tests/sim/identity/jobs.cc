@@ -169,7 +169,7 @@ Status Jobs::RecoverAfterPowerCut(int machine) {
     if (known.shard == own || own != shards::kFirstShard || Planted(Mutant::kShardsRecoverAlone))
       continue;
     std::vector<Surveyed> nodes = SurveyGroup(link, {}, known);
-    if (MayRecover(nodes)) groups.emplace_back(known, std::move(nodes));
+    if (MayRecover(nodes) && !HoldsJob(link, nodes)) groups.emplace_back(known, std::move(nodes));
   }
   if (own == shards::kFirstShard) AddStoppedShards(state_, link, &context.lost);
   const uint32_t time_s = Planted(Mutant::kAutomaticByClock) ? ++state_.time_s : 0;
