@@ -34,3 +34,4 @@ identity_sim_trace(copies_repeat_job chart 1 job:-1:0:-1:0:1:1 recover:0:0:-1:99
 identity_sim_trace(second_power_cut shards 1 power-cut:-1:1:0:2 power-cut:-1:1)
 identity_sim_trace(power_cut_spreads shards 1 power-cut:0:1:0:1 power-cut:1:1)
 identity_sim_trace(two_automatic_jobs shards 1123 power-cut:1:1:8:99:3:1 power-cut:0:1:1:5)
+identity_sim_trace(donor_loses_power files 18312 power-cut:-1:1:1:2 power-cut:-1:1:4:2)

@@ -68,6 +68,16 @@ void AddStoppedShards(const State& state, Link& link, std::vector<shards::ShardI
   }
 }
 
+// Returns true if the machine has begun its part of a recovery after a power cut, which another
+// machine runs. As in JobService::Tick, it then watches for a second crash of the donor.
+bool AwaitsDonor(State& state, int machine) {
+  const StoredJob* const stored = state.machines[machine].drive.job.get();
+  if (stored == nullptr || !IsPowerCutJob(stored->job)) return false;
+  const Address address = AddressOfMachine(machine);
+  const JobPart& part = stored->job.parts[stored->job.PartOf(address).value()];
+  return part.nodes.front() != address && HasBegun(part, Servers(state).View(machine));
+}
+
 }  // namespace
 
 Status Jobs::Accept(int machine, Job job) {
@@ -199,11 +209,10 @@ bool Jobs::Work() {
     Machine& m = state_.machines[machine];
     // With Slip::kHeal, the servers run in the middle of one server's step.
     if (!m.up || std::exchange(m.in_step, true)) continue;
-    if (m.drive.job) {
-      Tick(machine);
-    } else if (crashed && m.leader == kNobody) {
+    const bool has_job = m.drive.job != nullptr;
+    if (has_job) Tick(machine);
+    if (m.up && crashed && m.leader == kNobody && (!has_job || AwaitsDonor(state_, machine)))
       (void)RecoverAfterPowerCut(machine);
-    }
     m.in_step = false;
   }
   return ProgressOfJobs(state_) != before;
