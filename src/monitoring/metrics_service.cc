@@ -156,11 +156,17 @@ size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
   return static_cast<size_t>(std::max<int64_t>(1, retention_s * 1000 / interval_ms));
 }
 
+HttpAnswer NotReady() { return {.status = 503, .body = "not ready\n"}; }
+
+// "draining" tells a load balancer to send no new connections, but to keep those that exist.
+HttpAnswer Readiness(const health::Conditions& conditions) {
+  if (conditions.ready()) return {.body = "ok\n"};
+  if (conditions.Find(health::Severity::kUnavailable) != nullptr) return NotReady();
+  return {.status = 503, .body = "draining\n"};
+}
+
 // Returns the routes /livez and /readyz, which need no credentials (docs/decisions/069).
-std::vector<HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready) {
-  const auto readiness = [ready = std::move(ready)](const HttpRequest&) {
-    return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};
-  };
+std::vector<HttpEndpoint::Route> ProbeRoutes(const HttpHandler& readiness) {
   constexpr auto kAnybody = HttpEndpoint::Audience::kAnybody;
   return {{"/livez", [](const HttpRequest&) { return HttpAnswer{.body = "ok\n"}; }, kAnybody},
           {"/readyz", readiness, kAnybody}};
@@ -183,9 +189,8 @@ MetricsService::MetricsService(const MetricsOptions& options, const Sources& sou
   std::vector<HttpEndpoint::Route> routes;
   if (options.enabled) routes = MetricsRoutes(registry, profiler);
   routes.push_back({"/health", [this](const HttpRequest&) { return Health(); }});
-  for (auto& probe : ProbeRoutes([this] { return sources_.health->Current().ready(); })) {
-    routes.push_back(std::move(probe));
-  }
+  const auto ready = [this](const HttpRequest&) { return Readiness(sources_.health->Current()); };
+  for (auto& probe : ProbeRoutes(ready)) routes.push_back(std::move(probe));
   http_ = std::make_unique<HttpEndpoint>(options.http, std::move(routes), sources.local.runtime());
   sources.local.runtime()->OnStop(runtime::Phase::kBeforeDrain, [this] {
     https_.reset();
@@ -287,7 +292,7 @@ HttpAnswer MetricsService::Top(Profiler& profiler, const HttpRequest& request) {
   acl::AclUserRef user;
   if (request.login) {
     // The users of a node that has lost its leader may include a revoked password.
-    if (!sources_.health->Current().ready()) return {.status = 503, .body = "not ready\n"};
+    if (!sources_.health->Current().ready()) return NotReady();
     const auto& [name, password] = *request.login;
     user = sources_.users->Authenticate(name, password);
     // A user without a password relies on protected mode, which does not cover this port.
@@ -366,7 +371,7 @@ LoadingEndpoint::~LoadingEndpoint() { Stop(); }
 Status LoadingEndpoint::Start(const MetricsOptions& options,
                               std::shared_ptr<const tls::Store> certificates) {
   if (options.http.port == 0) return {};
-  std::vector<HttpEndpoint::Route> routes = ProbeRoutes([] { return false; });
+  auto routes = ProbeRoutes([](const HttpRequest&) { return NotReady(); });
   const auto loading = [](const HttpRequest&) {
     return HttpAnswer{.status = 503,
                       .body = "loading: this node is reading its checkpoint and its log\n"};

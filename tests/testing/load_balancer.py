@@ -74,15 +74,16 @@ class LoadBalancer:
     def client(self, timeout=TIMEOUT_SECONDS):
         return Client(self.port, timeout=timeout, tls=certificates.client_context() if self.tls else None)
 
+    def count(self, pattern):
+        """Returns the number of servers whose row in HAProxy's statistics contains the regular expression."""
+        assert self._process.poll() is None, "HAProxy has exited"
+        try:
+            with socket.create_connection(("127.0.0.1", self._status_port)) as status:
+                status.sendall(b"show stat\n")
+                return len(re.findall(f"^kiwi,node.*{pattern}", status.makefile().read(), re.M))
+        except ConnectionError:
+            return 0
+
     def wait_all_up(self):
         """Waits until every server has passed its latest health check, and gets connections."""
-        def all_up():
-            assert self._process.poll() is None, "HAProxy has exited"
-            try:
-                with socket.create_connection(("127.0.0.1", self._status_port)) as status:
-                    status.sendall(b"show stat\n")
-                    up = re.findall(r"^kiwi,node.*,UP,.*L7OK", status.makefile().read(), re.M)
-                    return len(up) == len(self.servers)
-            except ConnectionError:
-                return False
-        wait_until("HAProxy uses all nodes", all_up, pause=0.1)
+        wait_until("HAProxy uses all nodes", lambda: self.count(",UP,.*L7OK") == len(self.servers), pause=0.1)

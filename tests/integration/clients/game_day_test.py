@@ -69,7 +69,7 @@ OUTAGES = {
     "pause": Outage(paused, 1),
     "partition": Outage(injected("partition"), 1),
     "lost quorum": Outage(stopped, 2, reads=False, writes=False),
-    "one hung disk": Outage(hung, 1),  # The node yields to the healthy ones, so HAProxy cuts its connections.
+    "one hung disk": Outage(hung, 1, takes_node=False),
     "two hung disks": Outage(hung, 2, writes=False, takes_node=False),
     "three hung disks": Outage(hung, 3, writes=False, takes_node=False),
 }

@@ -5,6 +5,7 @@ import pytest
 
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.exposition import probe
+from testing.load_balancer import LoadBalancer
 from testing.resp import RespError, encode, error_of, info, ok, unanswered
 from testing.server import REAL_FAULTS
 from testing.wait import wait_until
@@ -65,6 +66,26 @@ def test_every_node_serves_beside_one_hung_disk(start_cluster, role, fsync):
     hung.start()
     wait_equal(cluster.servers)
     assert hung.command("MGET", "n", "last") == [b"1208", b"1"]
+
+
+def test_the_load_balancer_drains_a_node_until_it_stops_serving(start_cluster):
+    cluster = start_cluster(REAL_FAULTS | STEADY, metrics=True)
+    hung = cluster.wait_serving() and cluster.followers()[0]
+    servers = [hung, *(node for node in cluster.servers if node is not hung)]
+    with LoadBalancer(servers, prefers_first=True) as balancer, balancer.client() as old:
+        assert info(old, "server")["tcp_port"] == str(hung.port)
+        hang(hung)
+        ok(old.command("SET", "key", 1))
+        wait_until("HAProxy drains the node", lambda: balancer.count(",NOLB,") == 1, pause=0.1)
+        with balancer.client() as new:
+            assert info(new, "server")["tcp_port"] != str(hung.port)
+        assert old.command("INCR", "key") == 2
+        hung.pause()
+        with pytest.raises(ConnectionError):
+            old.read()
+        hung.resume()
+        heal(hung)
+        balancer.wait_all_up()
 
 
 def test_a_checkpoint_fails_while_the_log_lacks_its_entries(start_cluster):
