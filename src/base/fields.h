@@ -13,7 +13,8 @@
 // ones keep its default if it is missing. To extend a variant, add the alternative at the end;
 // older builds cannot decode it. A struct with a method `bool Valid() const` decodes only if that
 // returns true. An enumeration decodes to any value of its underlying type. A decoded string_view
-// points into the input.
+// points into the input. An enumeration whose stored numbers differ from its own declares a
+// function Renumbered, which must be its own inverse.
 #pragma once
 
 #include <optional>
@@ -30,9 +31,14 @@
 namespace kiwi {
 
 template <typename T>
+constexpr T Renumbered(T value) {
+  return value;
+}
+
+template <typename T>
 void Put(std::string* out, const T& value) {
   if constexpr (std::is_enum_v<T> || std::is_unsigned_v<T>) {
-    PutVarint(out, static_cast<uint64_t>(value));
+    PutVarint(out, static_cast<uint64_t>(Renumbered(value)));
   } else if constexpr (std::is_integral_v<T>) {
     PutVarint(out, ZigZag(value));
   } else if constexpr (std::is_same_v<T, std::string> || std::is_same_v<T, std::string_view>) {
@@ -76,8 +82,8 @@ bool Get(std::string_view* in, T* value) {
   std::string_view bytes;
   if constexpr (std::is_enum_v<T> || std::is_unsigned_v<T>) {
     if (!GetVarint(in, &number)) return false;
-    *value = static_cast<T>(number);
-    return static_cast<uint64_t>(*value) == number;
+    *value = Renumbered(static_cast<T>(number));
+    return static_cast<uint64_t>(static_cast<T>(number)) == number;
   } else if constexpr (std::is_integral_v<T>) {
     if (!GetVarint(in, &number)) return false;
     *value = static_cast<T>(UnZigZag(number));

@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/fields.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
@@ -23,6 +24,7 @@
 #include "keyspace/change.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/feature_level.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/modified_cells.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/slot_states.h"
@@ -83,18 +85,49 @@ std::vector<Args> CallsOf(const raft::RecordReader& reader) {
 class ReplayStopwatch {
  public:
   ReplayStopwatch(Applier::Observer* observer, const Command& command, Args args)
-      : observer_(IsFast(command, args) ? nullptr : observer),
-        args_(args),
-        begun_(observer_ != nullptr ? Ticks::Now() : 0) {}
-  void Stop() const {
-    if (observer_ == nullptr) return;
-    observer_->OnReplayed(args_, static_cast<int64_t>(Ticks::ToNs(begun_, Ticks::Now())));
+      : observer_(observer), args_(args) {
+    if (observer != nullptr && !IsFast(command, args)) timer_.emplace();
+  }
+  void Stop(std::string_view user) {
+    if (timer_) observer_->OnReplayed(args_, user, static_cast<int64_t>(timer_->LapNs()));
   }
 
  private:
   Applier::Observer* const observer_;
   const Args args_;
-  const uint64_t begun_;
+  std::optional<LapTimer> timer_;
+};
+
+// A record that waits for a reader does not hang.
+void AwaitReader(FunctionRef<void()> wait) {
+  const ApplyWatch::Suspension suspension;
+  wait();
+}
+
+// Locks the stripes of a record exclusively. The record may touch `stripes`. If they differ from
+// `first`, it runs a script, which locks the others as it touches them. A net loop cannot wait in
+// the middle of a script, so it takes all stripes at once, or none.
+class RecordLock {
+ public:
+  RecordLock(keyspace::Keyspace& keyspace, const EventAppender& events, keyspace::StripeSet stripes,
+             keyspace::StripeSet first, MayBlock may_block)
+      : fixed_(keyspace,
+               Grows(stripes, first, may_block) ? keyspace::StripeSet() : events.Widen(stripes),
+               LockMode::kExclusive, may_block) {
+    if (!Grows(stripes, first, may_block)) [[likely]]
+      return;
+    first.Merge(keyspace.event_rules().stripes());
+    growing_.emplace(keyspace, first, AwaitReader);
+  }
+  bool held() const { return fixed_.held(); }
+
+ private:
+  static bool Grows(keyspace::StripeSet stripes, keyspace::StripeSet first, MayBlock may_block) {
+    return stripes.bits() != first.bits() && may_block == MayBlock::kYes;
+  }
+
+  const StripeLock fixed_;
+  std::optional<keyspace::GrowingLock> growing_;
 };
 
 // Returns true if the server logged the reader's current record for its own use.
@@ -103,6 +136,13 @@ bool IsInternalRecord(const raft::RecordReader& reader) {
   const Command* const command =
       CommandTable::Get().Find(commands::InnerArgs(reader.command().args));
   return command != nullptr && command->Is(commands::kInternal) && !command->Is(commands::kScript);
+}
+
+// Saves most records the lookup in IsInternalRecord.
+bool IsClientsRecord(const raft::RecordReader& reader) {
+  const Args args = reader.command().args;
+  return reader.kind() != raft::RecordKind::kCommand || args.empty() || !args[0].starts_with('_') ||
+         !IsInternalRecord(reader);
 }
 
 // Does for the writes of a record what Transaction::IsShort does for a client's transaction.
@@ -228,16 +268,18 @@ bool Applier::ApplyOwn(raft::Proposal* proposal) {
                            ? observer_->ApplyBatch(*proposal)
                            : ApplyInternal(*static_cast<InternalWrite*>(proposal));
   if (observer_ != nullptr) observer_->SetOwnRecords(false);
+  progress_.access.user_limit = {};
   return applied;
 }
 
 bool Applier::ApplyInternal(InternalWrite& write) {
-  if (const std::optional<raft::Guard> guard = write.guard();
-      guard && !GuardHolds(*guard, metadata(), /*slots_version=*/0)) {
+  const std::optional<raft::Guard> guard = write.guard();
+  if (guard && !GuardHolds(*guard, metadata(), /*slots_version=*/0)) {
     ++progress_.ordinal;
     write.Skipped(acl::UserDigest(metadata(), guard->user));
     return true;
   }
+  if (guard) UseWorkLimitOf(guard->user);
   const std::vector<std::string_view> args = write.args();
   const Command* const command = CommandTable::Get().Find(args);
   KIWI_CHECK(command != nullptr, "an internal write that the table does not know");
@@ -258,19 +300,67 @@ uint64_t Applier::DigestOfUser(std::string_view user) {
     last_digest_ = {.user = std::string(user),
                     .metadata_version = all.version(),
                     .digest = acl::UserDigest(all, user)};
+    last_digest_.limit = WorkLimitOf(user, last_digest_.digest);
   }
   return last_digest_.digest;
 }
 
+keyspace::UserWorkLimit Applier::WorkLimitOf(std::string_view user, uint64_t digest) {
+  constexpr size_t kCachedMax = 1024;
+  if (digest == 0) return {};
+  if (work_limits_.size() > kCachedMax) work_limits_.clear();
+  const auto [cached, added] = work_limits_.try_emplace(digest);
+  if (added) cached->second = acl::UserInMetadata(metadata(), user)->rules.work_limit;
+  if (cached->second == 0) return {};
+  return {.work = cached->second, .user = Checksum64(user)};
+}
+
+// A shard may get a user with a limit from a shard whose feature level is higher than its own.
+void Applier::UseWorkLimitOf(std::string_view user) {
+  if (Follows(access(), keyspace::old::kNoUserLimits)) return;
+  (void)DigestOfUser(user);
+  progress_.access.user_limit = last_digest_.limit;
+}
+
 bool Applier::Holds(const raft::Guard& guard) {
+  UseWorkLimitOf(guard.user);
   return DigestMatches(guard, DigestOfUser(guard.user), keyspace_->slots().version());
 }
 
-Status Applier::Replay(std::string_view all) {
+Status Applier::Replay(std::string_view records) {
+  if (progress_.guarded_end != 0) user_timer_.Restart();
+  const Status status = ReplayRecords(records);
+  if (progress_.guarded_end != 0) user_writes_.ns += user_timer_.LapNs();
+  return status;
+}
+
+void Applier::BeginUserWrites(const raft::Guard& guard, size_t offset) {
+  if (observer_ == nullptr || guard.length == 0) return;
+  user_writes_.user = guard.user;
+  user_writes_.bytes = guard.length;
+  user_writes_.ns = 0;
+  user_writes_.for_data = false;
+  progress_.guarded_end = offset + guard.length;
+  user_timer_.Restart();
+}
+
+std::string_view Applier::ReplayedUser() const {
+  return progress_.guarded_end != 0 ? user_writes_.user : std::string_view();
+}
+
+void Applier::EndUserWritesAt(size_t offset) {
+  if (offset != progress_.guarded_end) return;
+  progress_.guarded_end = 0;
+  user_writes_.ns += user_timer_.LapNs();
+  observer_->OnReplayedFor(user_writes_);
+}
+
+Status Applier::ReplayRecords(std::string_view all) {
   reader_ = {};
   std::string_view records = all.substr(progress_.replayed);
   size_t not_prefetched = records.size();
   for (;; progress_.replayed = all.size() - records.size()) {
+    if (records.size() <= progress_.unguarded) progress_.access.user_limit = {};
     if (records.size() <= not_prefetched) {
       const std::optional<size_t> left = pacer_.LookAhead(records);
       if (!left) return WouldWait();
@@ -280,7 +370,11 @@ Status Applier::Replay(std::string_view all) {
     if (!reader_.Next(&records)) return reader_.status();
     if (reader_.kind() == raft::RecordKind::kGuard) {
       const raft::Guard& guard = reader_.guard();
-      if (Holds(guard)) continue;
+      progress_.unguarded = records.size() - guard.length;
+      if (Holds(guard)) {
+        BeginUserWrites(guard, all.size() - records.size());
+        continue;
+      }
       SkipRecords(records.substr(0, guard.length));
       records.remove_prefix(guard.length);
       continue;
@@ -297,6 +391,8 @@ Status Applier::Replay(std::string_view all) {
       continue;
     }
     KIWI_RETURN_IF_ERROR(ReplayRecord(rest.substr(0, rest.size() - records.size())));
+    user_writes_.for_data = user_writes_.for_data || IsClientsRecord(reader_);
+    EndUserWritesAt(all.size() - records.size());
     EndRecord(nullptr);
   }
 }
@@ -333,7 +429,7 @@ Status Applier::ReplayRecord(std::string_view bytes) {
   const bool pops = record.waiter.id != 0 && observer_ != nullptr &&
                     command->Is(commands::kBlocking) &&
                     commands::HasDatabase(*keyspace_, record.db);
-  const ReplayStopwatch stopwatch(observer_, *command, record.args);
+  ReplayStopwatch stopwatch(observer_, *command, record.args);
   const auto key = HashFirstKey(*command, record.args, keyspace_->hash_seed());
   if (!RunUnanswered({.command = *command,
                       .args = record.args,
@@ -341,7 +437,7 @@ Status Applier::ReplayRecord(std::string_view bytes) {
                       .key = key ? &*key : nullptr,
                       .waiter = pops ? &record.waiter : nullptr}))
     return WouldWait();
-  stopwatch.Stop();
+  stopwatch.Stop(ReplayedUser());
   return {};
 }
 
@@ -413,6 +509,7 @@ ReplyWriter Applier::DiscardedReply() {
 
 Status Applier::ReplayTransaction(const raft::TransactionRecord& record, std::string_view bytes) {
   keyspace::StripeSet stripes;
+  keyspace::StripeSet first;
   std::vector<TransactionStep> steps;
   steps.reserve(record.command_count);
   for (size_t i = 0; i < record.command_count; ++i) {
@@ -422,16 +519,20 @@ Status Applier::ReplayTransaction(const raft::TransactionRecord& record, std::st
                      .write = write,
                      .args = logged.args,
                      .db = static_cast<int64_t>(logged.db)});
-    if (write != nullptr) stripes.Merge(CommandTable::Stripes(*write, logged.args));
+    if (write == nullptr) continue;
+    const keyspace::StripeSet own = CommandTable::Stripes(*write, logged.args);
+    stripes.Merge(own);
+    first.Merge(FirstStripes(*write, logged.args, own));
   }
   if (may_block_ == MayBlock::kNo && !AreShort(*keyspace_, access(), steps)) return WouldWait();
-  for (const raft::WatchedKey& watch : record.watches.keys) stripes.AddKey(watch.key);
+  for (const raft::WatchedKey& watch : record.watches.keys) first.AddKey(watch.key);
+  stripes.Merge(first);
   const auto visit = [&](size_t i, const auto& run_write) {
     if (steps[i].write == nullptr) return true;
     ReplyWriter reply = DiscardedReply();
-    const ReplayStopwatch stopwatch(observer_, *steps[i].write, steps[i].args);
+    ReplayStopwatch stopwatch(observer_, *steps[i].write, steps[i].args);
     run_write(reply, &unread_, /*client_id=*/0);
-    stopwatch.Stop();
+    stopwatch.Stop(ReplayedUser());
     return true;
   };
   const auto run = [&](uint64_t seed, std::string_view refusal) {
@@ -440,16 +541,17 @@ Status Applier::ReplayTransaction(const raft::TransactionRecord& record, std::st
       RunTransaction(*keyspace_, access(), seed, stripes, steps, visit);
   };
   return RunTransactionRecord(
-             stripes, [bytes] { return std::string(bytes); }, run)
+             stripes, first, [bytes] { return std::string(bytes); }, run)
              ? Status()
              : WouldWait();
 }
 
-bool Applier::RunTransactionRecord(keyspace::StripeSet stripes, FunctionRef<std::string()> record,
+bool Applier::RunTransactionRecord(keyspace::StripeSet stripes, keyspace::StripeSet first,
+                                   FunctionRef<std::string()> record,
                                    FunctionRef<void(uint64_t, std::string_view)> run) {
   KIWI_DCHECK(IsMarked(stripes), "a transaction locks a stripe that its entry has not marked");
   if (pacer_.MustLeave()) return false;
-  const StripeLock lock(*keyspace_, events_.Widen(stripes), LockMode::kExclusive, may_block_);
+  const RecordLock lock(*keyspace_, events_, stripes, first, may_block_);
   if (!lock.held()) return false;
   std::string refusal;
   if (!bans_.empty()) [[unlikely]] {
@@ -521,7 +623,9 @@ bool Applier::RunWrite(const Write& write, ReplyWriter& reply, commands::Deferre
     return false;
   const keyspace::StripeSet stripes = StripesOfCall(command, args, write.key);
   KIWI_DCHECK(IsMarked(stripes), "a write locks a stripe that its entry has not marked");
-  const StripeLock lock(*keyspace_, events_.Widen(stripes), LockMode::kExclusive, may_block_);
+  const RecordLock lock(
+      *keyspace_, events_, stripes,
+      may_block_ == MayBlock::kYes ? FirstStripes(command, args, stripes) : stripes, may_block_);
   if (!lock.held()) return false;
   const uint64_t ordinal = progress_.ordinal++;
   progress_.access.hashed_key = write.key;

@@ -23,6 +23,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/function_ref.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
@@ -62,6 +63,14 @@ uint64_t CountRecords(std::string_view records);
 
 class Applier final : public raft::StateMachine {
  public:
+  // The records of one batch that a user has sent to another node, after their replay.
+  struct UserWrites {
+    std::string user;
+    uint64_t bytes = 0;
+    uint64_t ns = 0;
+    bool for_data = false;  // False if all were internal writes, such as that of ACL SETUSER.
+  };
+
   // The applier's view of this node's clients. Except for the methods on memory, only the applying
   // thread calls it. Offline tools have none.
   class Observer {
@@ -79,8 +88,10 @@ class Applier final : public raft::StateMachine {
     virtual void OnPop(const commands::Command& command, commands::Args args,
                        const keyspace::Db& db, const raft::Waiter& waiter, raft::Proposal* batch,
                        std::string_view reply) = 0;
-    // Reports the duration of a replayed write that is not fast, for SLOWLOG.
-    virtual void OnReplayed(commands::Args args, int64_t elapsed_ns) = 0;
+    // Reports the duration of a replayed write that is not fast, for SLOWLOG. `user` is empty
+    // for a write without a guard.
+    virtual void OnReplayed(commands::Args args, std::string_view user, int64_t elapsed_ns) = 0;
+    virtual void OnReplayedFor(const UserWrites& writes) = 0;
     // Serves the blocked clients that changes have woken. The reply to `cause`, which may be null,
     // waits for them.
     virtual void ServeBlocked(raft::Proposal* cause) = 0;
@@ -166,6 +177,7 @@ class Applier final : public raft::StateMachine {
   // Returns acl::UserDigest. Every batch is guarded by one, so the last result is cached.
   uint64_t DigestOfUser(std::string_view user);
   // Returns true if the records after `guard` take effect. Otherwise call SkipRecords for them.
+  // Puts the work limit of the guard's user into access(), until those records end.
   bool Holds(const raft::Guard& guard);
   void SkipRecords(std::string_view records) { progress_.ordinal += CountRecords(records); }
   // Runs one write under the exclusive locks of its keys. `deferred` receives the large parts of
@@ -175,8 +187,10 @@ class Applier final : public raft::StateMachine {
   bool RunUnanswered(const Write& write);
   // Calls `run` for a transaction that writes, under the exclusive locks of `stripes`. It gets the
   // random seed, and the error if a ban refuses the transaction. `record` returns the encoded
-  // transaction, and is called only if there are bans.
-  bool RunTransactionRecord(keyspace::StripeSet stripes, FunctionRef<std::string()> record,
+  // transaction, and is called only if there are bans. Only `first` need be locked at the start
+  // (FirstStripes).
+  bool RunTransactionRecord(keyspace::StripeSet stripes, keyspace::StripeSet first,
+                            FunctionRef<std::string()> record,
                             FunctionRef<void(uint64_t seed, std::string_view refusal)> run);
   // Notifies keyspace listeners, and serves any blocked clients woken by the record. Call this
   // after each command, transaction or script. `cause` is the batch that proposed it, or null.
@@ -195,8 +209,10 @@ class Applier final : public raft::StateMachine {
     // The zero-based number of the next command or transaction within the entry, used to derive its
     // random seed. Skipped records count too, so this equals raft::RecordPosition::record.
     uint64_t ordinal = 0;
-    size_t proposals = 0;  // Local proposals that are completely applied.
-    size_t replayed = 0;   // Bytes already consumed from the records being replayed.
+    size_t proposals = 0;    // Local proposals that are completely applied.
+    size_t replayed = 0;     // Bytes already consumed from the records being replayed.
+    size_t guarded_end = 0;  // The value of `replayed` after the records of user_writes_, or 0.
+    size_t unguarded = 0;    // Bytes of those records that follow the current guard's.
     // This node's forwarded proposal at `replayed`, if it is partly applied.
     raft::Proposal* forwarded = nullptr;
     raft::Stripes marked = raft::kEveryStripe;  // as the entry's envelope says
@@ -206,8 +222,11 @@ class Applier final : public raft::StateMachine {
     std::string user;
     uint64_t metadata_version = 0;
     uint64_t digest = 0;
+    keyspace::UserWorkLimit limit = {};
   };
 
+  keyspace::UserWorkLimit WorkLimitOf(std::string_view user, uint64_t digest);
+  void UseWorkLimitOf(std::string_view user);
   void WritePlantedKey();
   // Read leases trust the envelope's stripes, so no record may lock others but those of events.
   bool IsMarked(keyspace::StripeSet stripes) const {
@@ -221,6 +240,11 @@ class Applier final : public raft::StateMachine {
   const keyspace::Metadata& metadata() const { return keyspace_->metadata(); }
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   Status Replay(std::string_view records);
+  Status ReplayRecords(std::string_view records);
+  // Begins and ends the timing of guarded records. `offset` is that of the next record.
+  void BeginUserWrites(const raft::Guard& guard, size_t offset);
+  void EndUserWritesAt(size_t offset);
+  std::string_view ReplayedUser() const;  // Empty outside the records of user_writes_.
   // Applies reader_'s current command or transaction, whose encoding is `bytes`.
   Status ReplayRecord(std::string_view bytes);
   Status SkipPoisonRecord(std::string_view bytes);
@@ -260,6 +284,9 @@ class Applier final : public raft::StateMachine {
   uint64_t bans_version_ = 0;    // The Metadata::version from which bans_ was read.
   commands::Bans bans_;
   UserDigest last_digest_;
+  std::map<uint64_t, int64_t> work_limits_;  // By acl::UserDigest, because decoding a user is slow.
+  UserWrites user_writes_;
+  LapTimer user_timer_;
   raft::RecordReader reader_;
   std::string translated_;  // The records of an old entry (old_records.h).
   std::string discarded_replies_;

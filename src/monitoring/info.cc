@@ -16,7 +16,8 @@ namespace {
 constexpr metrics::Sections kNamedSections = metrics::kInfoSections & ~metrics::kInfoSentinel;
 constexpr metrics::Sections kAllSections = kNamedSections & ~metrics::kInfoHistory;
 constexpr metrics::Sections kDefaultSections =
-    kAllSections & ~(metrics::kInfoTls | metrics::kInfoCommands | metrics::kInfoLatencies);
+    kAllSections &
+    ~(metrics::kInfoTls | metrics::kInfoCommands | metrics::kInfoLatencies | metrics::kInfoUsers);
 
 // Ignores unknown names, as Redis does.
 metrics::Sections SelectSections(Args names) {

@@ -115,8 +115,11 @@ class Loop {
 
   // --- the loop's thread, or before Start ---
 
-  // Makes connections of the priority `first` and below wait for ReadNext. Initially that is Low.
+  // Makes connections of the priority `first` and below wait for ReadNext. Initially it is Heavy.
   void SliceFrom(scheduler::Priority first);
+  // Names the priorities whose requests the handlers refuse. These get twice the room for input, so
+  // that waiting clients learn of the refusal even if the earlier requests never finish.
+  void SetRefused(scheduler::PrioritySet refused);
   // Returns the priorities of the connections that wait for ReadNext.
   scheduler::PrioritySet waiting_priorities() const;
   // Reads from the connection of this priority that has waited longest. Returns false if none does.

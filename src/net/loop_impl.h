@@ -19,6 +19,7 @@
 
 #include "base/check.h"
 #include "net/buffers.h"
+#include "net/input_room.h"
 #include "net/loop.h"
 #include "net/socket_batch.h"
 
@@ -125,7 +126,7 @@ class Poller {
 
   // Returns null if the descriptor cannot be polled. The caller still owns the descriptor.
   static Poller* Open(Loop::Impl& loop, int fd, void* owner, OnEvent on_event);
-  // `events` is a combination of UV_READABLE and UV_WRITABLE, or 0.
+  // `events` is a combination of UV_READABLE, UV_WRITABLE and UV_DISCONNECT, or 0.
   void Watch(int events);
   int watched() const { return watched_; }
   // Stops polling; the poller is freed later. No further events are delivered, so the caller may
@@ -155,8 +156,7 @@ struct Loop::Impl {
   void ReadTogether(std::span<Connection* const> group);
   void EndIteration();
   void RunTasks();
-  void ReadQueued();  // Reads from `queued` while the held input is below its limit.
-  bool input_full() const { return held_input >= held_input_max.load(std::memory_order_relaxed); }
+  void ReadQueued();  // Reads from the connections for which `room` has room again.
   void FlushOutput();
   void WriteTogether(std::span<Connection* const> group);
   void Leave();  // Destroys or hands over the connections in `leaving`.
@@ -196,7 +196,6 @@ struct Loop::Impl {
   std::atomic<uint64_t> busy_ns{0};  // The total time of the finished iterations that had work.
   std::atomic<int64_t> woke_ns{0};   // monotonic time when the poll returned; 0: polling
   std::atomic<size_t> holds{0};
-  std::atomic<size_t> held_input_max{options.held_input_bytes_max};  // This loop's share.
 
   // --- the loop's thread ---
   alignas(64) InputBlock slab;  // Read buffer shared by this loop's connections. Never null.
@@ -208,11 +207,10 @@ struct Loop::Impl {
   std::vector<Connection*> readable;  // In the order in which the last poll reported them.
   std::vector<Connection*> dirty;     // Connections with output to flush.
   std::vector<Connection*> leaving;   // Connections to close or move after this iteration.
-  std::deque<Connection*> queued;     // Connections that wait until less input is held.
+  InputRoom room{options.held_input_bytes_max};
   // Readable connections that wait for Loop::ReadNext, by priority.
   std::array<std::deque<Connection*>, scheduler::kPriorityCount> turns;
-  scheduler::Priority sliced_from = scheduler::Priority::kLow;
-  size_t held_input = 0;  // The sum of Connection::HoldInput.
+  scheduler::Priority sliced_from = scheduler::Priority::kHeavy;
   std::vector<std::function<void()>> after_output;
   size_t lingering = 0;  // Number of connections that will close once their pending output is sent.
   struct Timer {

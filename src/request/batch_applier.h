@@ -12,6 +12,7 @@
 
 #include "clients/pubsub/pubsub.h"
 #include "engine/applier.h"
+#include "engine/gate.h"
 #include "request/batch/batch.h"
 #include "request/batch_runner.h"
 #include "request/memory/maxmemory.h"
@@ -20,6 +21,7 @@
 #include "request/stages/read_path.h"
 #include "request/stages/script_runner.h"
 #include "request/stages/transaction_runner.h"
+#include "request/user_shares.h"
 
 namespace kiwi::request {
 
@@ -40,6 +42,8 @@ class BatchApplier final : public engine::Applier::Observer {
     ScriptRunner& scripts;
     TransactionRunner& transactions;
     CommandRecorder& recorder;
+    UserShares& shares;
+    const engine::ClientGate& gate;
   };
 
   explicit BatchApplier(const Parts& parts) : parts_(parts) {}
@@ -49,8 +53,11 @@ class BatchApplier final : public engine::Applier::Observer {
   bool FansOut(const commands::Command& command, commands::Args args) const override;
   void OnPop(const commands::Command& command, commands::Args args, const keyspace::Db& db,
              const raft::Waiter& waiter, raft::Proposal* proposal, std::string_view reply) override;
-  void OnReplayed(commands::Args args, int64_t elapsed_ns) override {
-    parts_.recorder.NoteReplayed(args, elapsed_ns);
+  void OnReplayed(commands::Args args, std::string_view user, int64_t elapsed_ns) override {
+    parts_.recorder.NoteReplayed(args, user, elapsed_ns);
+  }
+  void OnReplayedFor(const engine::Applier::UserWrites& writes) override {
+    if (!parts_.gate.loading()) parts_.shares.OnReplayed(writes);
   }
   void ServeBlocked(raft::Proposal* cause) override {
     if (parts_.blocked.woken()) [[unlikely]]

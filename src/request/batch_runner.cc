@@ -72,6 +72,17 @@ void NoteCommand(SessionState& session, Request& request) {
     request.tracked = session.tracking().Decide(command);
 }
 
+// Skips a read whose client has left, unless the call has begun. Later replies are dropped too,
+// because a client that still listens would take them for the replies to the wrong requests.
+std::optional<Step> SkipIfAbandoned(Batch& batch, Request& request) {
+  if (!batch.session().abandoned()) [[likely]]
+    return std::nullopt;
+  if (!request.command->Is(commands::kReadOnly) || batch.detached || batch.next_blocks())
+    return std::nullopt;
+  batch.session().DropAllReplies();
+  return batch.Answer(request, [](resp::ReplyWriter&) {});
+}
+
 // Returns true if the pass must end before its next request gets what it needs.
 bool MustEndPassFor(Step step, const Batch& batch) {
   // The request runs again once the elided WATCH is undone, so it must be rejected only then.
@@ -128,6 +139,7 @@ commands::DetachedCall BeginDetachedCall(const Batch& batch) {
 
 void ClientBatch::Run() {
   if (!path_.dispatcher.OnDequeued(*this)) return;
+  watched.NoteStarted();
   const engine::RunningAt level(priority());
   if (outcome.deferred.pending()) [[unlikely]] {
     return runner_.RunDeferredReply(*this);
@@ -173,13 +185,6 @@ void ClientBatch::Failed(raft::ProposalError error) {
 void BatchRunner::RunPass(Batch& batch) {
   if (batch.pass.skipped) [[unlikely]]
     return ProposeAgain(batch);
-  // Skip the reads of a client that has left. A call that has begun ends by its own rule, and a
-  // faulty read must still abort its transaction.
-  if (batch.session().abandoned() && !batch.detached && !batch.next_has_blocked() &&
-      !batch.session().in_transaction() && batch.requests.only_reads()) [[unlikely]] {
-    batch.pass.next = batch.requests.size();
-    return Complete(batch);
-  }
   // A held request has no effect once its client has left, even if the circuit has closed since.
   if (std::exchange(batch.pass.held, false) && !batch.WantsRetry()) [[unlikely]] {
     batch.session().CloseAfterReply();
@@ -233,6 +238,7 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (const auto step = path_.admission.Admit(batch, request)) return *step;
   if (const auto step = path_.lookups.Await(batch, request)) return *step;
   if (session.multi.Queues(*request.command)) return path_.transactions.Enqueue(batch, request);
+  if (const auto step = SkipIfAbandoned(batch, request)) return *step;
   if (const auto step = path_.admission.AdmitToPass(batch, request)) return *step;
   NoteCommand(session, request);
   if (const auto step = path_.fetcher.Await(batch, request)) return *step;
@@ -396,7 +402,7 @@ Step BatchRunner::ExecuteOnce(Batch& batch, Request& request) {
   const commands::Args inner = args.subspan(commands::kOnceArgs);
   commands::LoggedOnce logged{.resp_version = request.resp_version};
   if (memory.refused()) {
-    logged.refusal = memory.error();
+    logged.refusal = batch.requests.Keep(memory.error());
   } else if (commands::CommandTable::Get().Find(inner)->Is(commands::kScript)) {
     if (const std::optional<Step> step = path_.scripts.PrepareInner(batch, request, inner))
       return *step;
@@ -444,6 +450,7 @@ bool BatchRunner::IsSharded() const {
 void BatchRunner::Advance(Batch& batch) {
   if (batch.next_blocks() || batch.wait.awaited_replicas) path_.blocking.EndWait(batch);
   batch.detached.reset();
+  batch.pass.memory.LeaveQueue();
   ++batch.pass.next;
 }
 
@@ -454,8 +461,10 @@ void BatchRunner::RunDeferredReply(Batch& batch) {
     // not wait for those.
     outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
+    batch.pass.timer.Restart();
     KIWI_CHECK(path_.reads.WriteDeferred(outcome.deferred, outcome, kPassReplyBytesMax),
                "a read at a log position cannot be repeated");
+    outcome.processor_ns += batch.pass.timer.LapNs();
   }
   Complete(batch);
 }
@@ -651,6 +660,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
       return CompleteUnlessHeld(batch);
     } else if (!request.suppressed) {
       resp::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
+      if (error == ProposalError::kShed || error == ProposalError::kOutOfMemory)
+        batch.session().login.CountRefusal();
       path_.recorder.counters().RecordError(text);
     }
   }

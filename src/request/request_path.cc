@@ -131,7 +131,7 @@ void AddBreakerLevelStats(const BreakerStatus::Level& level, const metrics::Rows
 void AddBreakerStats(const BreakerStatus& status, const metrics::Rows& rows) {
   using scheduler::Priority;
   rows.Field("breaker_enabled", status.enabled ? "yes" : "no");
-  for (const Priority priority : {Priority::kHigh, Priority::kNormal, Priority::kLow}) {
+  for (const Priority priority : scheduler::kClientPriorities) {
     const std::string name(scheduler::PriorityName(priority));
     AddBreakerLevelStats(status.levels[static_cast<size_t>(priority)],
                          rows.With("priority", name, "breaker_" + name));

@@ -18,6 +18,7 @@
 #include "request/stages/read_path.h"
 #include "request/stages/script_runner.h"
 #include "request/stages/transaction_runner.h"
+#include "request/user_shares.h"
 
 namespace kiwi::request {
 
@@ -60,6 +61,8 @@ struct RequestPath {
         dispatcher(*in.dispatcher),
         blocked(*in.blocked),
         backpressure(*in.backpressure),
+        accounts(in.users),
+        shares({accounts, *in.users, node, peers, breaker, dispatcher}),
         recorder(in.stats, in.monitors, &in.users->log(), in.audit, in.clock,
                  std::move(in.on_slow)),
         memory(&keyspace, &node, in.pressure, in.stats, std::move(in.near_memory_limit)),
@@ -96,6 +99,8 @@ struct RequestPath {
   BlockedClients& blocked;
   Backpressure& backpressure;
 
+  UserAccounts accounts;
+  UserShares shares;
   CommandRecorder recorder;
   MemoryLimiter memory;
   Redirect redirect;

@@ -91,25 +91,40 @@ void Session::OnDrained(net::Connection& connection) {
   home_->loop().Wake();
 }
 
-void Session::OnEndOfInput(net::Connection&) {
+// A close and a half-close look the same, so go by time. Input that ends right after the requests
+// is a half-close, and gets its replies. If it ends later, the client has given up.
+void Session::OnEndOfInput(net::Connection& connection) {
+  const int64_t now_ns = SystemClock().MonotonicNs();
   state_.NoteEndOfInput();
-  if (!in_flight_) {
-    Pump(SystemClock().MonotonicNs());
-  } else {
-    OnClientLeft(SystemClock().MonotonicNs(), /*half_closed=*/true);
-    WatchInFlight();
-  }
+  if (!in_flight_) return Pump(now_ns);
+  // The end of a large request cannot arrive while that request waits in the socket.
+  if (!connection.hung_up()) OnLeftUnread(input_wait_ns_);
+  NoteLeaving(connection.SilenceBeforeEndNs(now_ns - last_active_ms_ * kNsPerMs), now_ns);
+  WatchInFlight();
 }
 
-// A close and a half-close look the same, so go by time. Input that ends right after the requests
-// is a half-close, and gets its replies. If it ends later, the client has given up. The time in
-// which the connection was paused or waited for its turn must not count.
-void Session::OnClientLeft(int64_t now_ns, bool half_closed) {
-  const int64_t left_ns = half_closed ? connection_->readable_ns() : now_ns;
-  const int64_t asked_ns = std::max(last_active_ms_ * kNsPerMs, batch_.submission.since_ns);
-  const bool gave_up = left_ns - asked_ns > BreakerWatch::kPatienceNsMin;
-  if (gave_up && !record_->killed()) home_->watch().OnClientLeft(batch_.watched, now_ns);
-  if (!half_closed || (gave_up && connection_->input().size() == 0)) state_.NoteAbandoned();
+void Session::NoteLeaving(int64_t silence_ns, int64_t now_ns) {
+  if (silence_ns < net::Connection::kHalfCloseNs) return;
+  state_.NoteAbandoned();
+  if (!record_->killed() && !record_->Has(connection::ClientRecord::kBlocked) &&
+      !connection_->hung_up())
+    home_->watch().OnClientLeft(batch_.watched, silence_ns, now_ns);
+}
+
+void Session::OnHangUp(net::Connection&, int64_t queued_ns) { OnLeftUnread(queued_ns); }
+
+// Only the circuits learn of this. The request still runs, because its client may have closed only
+// its sending side, or may want no reply.
+void Session::OnLeftUnread(int64_t waited_ns) {
+  if (waited_ns < net::Connection::kHalfCloseNs || record_->killed() ||
+      record_->Has(connection::ClientRecord::kBlocked))
+    return;
+  home_->watch().OnInputWait(batch_.watched, connection_->priority(), waited_ns, /*left=*/true,
+                             SystemClock().MonotonicNs());
+}
+
+void Session::OnMemoryTurn() {
+  if (!in_flight_) Pump(SystemClock().MonotonicNs());
 }
 
 void Session::OnClosed(net::Connection& connection, const Status& reason) {
@@ -121,8 +136,10 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   }
   const int64_t now_ns = SystemClock().MonotonicNs();
   if (paused_) LeavePause();
-  if (in_flight_) OnClientLeft(now_ns, /*half_closed=*/false);
+  if (in_flight_ && !state_.input_ended()) NoteLeaving(now_ns - last_active_ms_ * kNsPerMs, now_ns);
+  state_.NoteAbandoned();
   buffers_.EndAwaitingReader(now_ns);
+  parser_.LeaveQueue();
   connection_ = nullptr;
   state_.NoteClosed();
   if (in_flight_) path_.EndWait(id(), WaitEnd::kClosed);
@@ -177,13 +194,15 @@ void Session::Pump(int64_t now_ns) {
     batch_.Reset();
     state_.TrimReservation();
     tracer_.BeforeParsing();
-    connection_->SetPriority(state_.priority());
+    connection_->SetPriority(state_.PriorityOf(nullptr));
     const BatchParser::Slices slices = {path_.dispatcher.sliced_from(now_ns),
                                         std::max(scheduler::kSliceNs, home_->log_wait().ns() / 2)};
     const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests, slices);
     if (OverInputLimit() || !any) {
       if (state_.input_ended()) {
         connection_->CloseAfterFlush();
+      } else if (parser_.waits()) {
+        connection_->PauseReading();
       } else if (!parser_.failed()) {
         connection_->ResumeReading();
       }
@@ -191,11 +210,13 @@ void Session::Pump(int64_t now_ns) {
       return;
     }
     tracer_.AfterParsing();
+    input_wait_ns_ = connection_->TakeQueuedNs() + parser_.TakeWaitedNs();
     if (batch_.requests.size() == 1) {  // Larger batches prefetch their keys when they run.
       home_->upcoming_keys().Add(path_.keyspace, state_.db(), batch_.requests[0],
                                  batch_.ArgsOf(batch_.requests[0]));
     }
     services_.stats->Local().Add(RequestsOf(batch_.priority()), batch_.requests.size());
+    if (FollowUser()) path_.shares.OnParsed(meter_, batch_, now_ns);
   }
   Submit(now_ns, /*again=*/false);
   if (connection_->input().size() < kMaxInputAhead) connection_->ResumeReading();
@@ -206,7 +227,11 @@ void Session::BeginPass(int64_t now_ns) {
   const bool executes = !batch_.outcome.deferred.pending();
   batch_.submission = {.since_ns = now_ns,
                        .timed = executes && (batch_.needs_worker() || tracer_.picked())};
-  if (executes) home_->watch().Begin(batch_.watched, batch_.priority(), now_ns);
+  if (!executes) return;
+  home_->watch().Begin(batch_.watched, batch_.priority(), now_ns);
+  if (input_wait_ns_ != 0) [[unlikely]]
+    home_->watch().OnInputWait(batch_.watched, batch_.priority(), input_wait_ns_, /*left=*/false,
+                               now_ns);
 }
 
 void Session::Submit(int64_t now_ns, bool again) {
@@ -249,6 +274,8 @@ void Session::RunOnLoop() {
     home_->CountLatency(now_ns - batch_.submission.since_ns, batch_.submission.delayed);
   if (const int64_t ns = batch_.watched.waited_ns(Circuit::kLog); ns != 0)
     home_->log_wait().Add(ns, now_ns);
+  if (FollowUser()) path_.shares.OnPassEnded(meter_, batch_, now_ns);
+  outcome.processor_ns = 0;
   home_->watch().End(batch_.watched, now_ns);
   if (state_.closed() || connection_ == nullptr) {
     DeleteIfDone();
@@ -259,6 +286,8 @@ void Session::RunOnLoop() {
     record_->SetFlag(connection::ClientRecord::kServed, true);
   undelivered_bytes_.reset();
   connection_->HoldInput(0);
+  parser_.LeaveQueue();
+  input_wait_ns_ = 0;
   outcome.memory.reservation.Resize(0);
   if (state_.exceeded_limit() != ClientLimit::kNone) return CloseOver(state_.exceeded_limit());
   if (state_.login.delayed()) [[unlikely]]
@@ -293,13 +322,25 @@ void Session::RunOnLoop() {
   Pump(now_ns);
 }
 
+// Points meter_ at this thread's cell of the user's account. Returns false if the client has not
+// authenticated. No batch may be in flight.
+bool Session::FollowUser() {
+  const UserAccountRef& account = state_.login.account();
+  meter_.Follow(account, &services_.stats->Local());
+  batch_.watched.user_steps_back = account != nullptr ? &account->steps_back : nullptr;
+  return account != nullptr;
+}
+
 void Session::CountOutput(size_t bytes) {
+  if (meter_.cell() != nullptr) metrics::Bump(meter_.cell()->bytes_out, bytes);
   services_.stats->Local().Add(Counter::kOutputBytes, bytes);
   connection::ClientRecord::Count(record_->output_bytes, bytes);
 }
 
 void Session::CloseSoon(std::string_view reason) {
-  if (connection_ != nullptr) connection_->Close({StatusCode::kAborted, std::string(reason)});
+  if (connection_ == nullptr) return;
+  if (record_->Has(connection::ClientRecord::kDisplaced)) return TurnAway();
+  connection_->Close({StatusCode::kAborted, std::string(reason)});
 }
 
 // --- moving between loops ---
@@ -331,6 +372,7 @@ bool Session::StopBlocking() {
 // that flag.
 void Session::LeaveHome() {
   if (paused_) LeavePause();
+  parser_.LeaveQueue();
   home_->Remove(*this);
   move_wanted_ = false;
   moving_ = true;
@@ -347,6 +389,7 @@ void Session::Arrive() {
   moving_ = false;
   SetHome(connection_->loop());
   home_->Add(this);
+  (void)FollowUser();
   if (connection::PushQueue* const queue = state_.pushes.get(); queue != nullptr)
     queue->SetLoop(&loop());
   if (record_->Has(connection::ClientRecord::kCloseSoon)) {
@@ -525,6 +568,17 @@ void Session::CloseOver(ClientLimit exceeded) {
   connection_->Close({StatusCode::kBusy, std::string(limit) + " exceeded"});
 }
 
+// Closes a connection for which maxclients has no room. The error promises that the client's next
+// request does not run, so it is sent only between requests.
+void Session::TurnAway() {
+  services_.stats->Local().Add(Counter::kConnectionsRejected);
+  if (in_flight_ || !batch_.finished() || UnsentBytes() != 0)
+    return connection_->Close({StatusCode::kBusy, "maxclients exceeded"});
+  state_.CloseAfterReply();
+  connection_->Write(connection::kTooManyClientsReply);
+  connection_->CloseAfterFlush();
+}
+
 // Returns true if output was on its way to the client since the last call, and has not stalled.
 bool Session::HasReceivedOutput() {
   if (undelivered_bytes_ == size_t{0}) return false;
@@ -548,20 +602,24 @@ void Session::Tick(int64_t now_ms) {
   WatchInFlight();
   if (buffers_.awaits_reader() && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
   buffers_.ReserveUnsent(*connection_);
-  if (connection_->queued()) last_active_ms_ = now_ms;
+  parser_.Tick(now_ms * kNsPerMs);
+  if (connection_->queued() || parser_.waits()) last_active_ms_ = now_ms;
   // A client that has left gives up on a frozen slot. It may only have closed its sending side, so
   // an ordinary handover gets time to end.
   constexpr int64_t kHandoverMs = 100;
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kHandoverMs &&
       !record_->Has(connection::ClientRecord::kBlocked))
     path_.parked.Interrupt(id());
-  // Nor may it keep one of maxclients while a disk hangs, or the workers are overloaded.
+  // Nor may it keep one of maxclients while a disk hangs, or the workers are overloaded. A
+  // half-closed client keeps waiting for a worker.
   constexpr int64_t kLeftMs = 2000;
   if (in_flight_ && state_.input_ended() && now_ms - last_active_ms_ > kLeftMs &&
-      (batch_.watched.waits(Circuit::kLog) || batch_.watched.waits(Circuit::kWorkers)) &&
+      (batch_.watched.waits(Circuit::kLog) ||
+       (batch_.watched.waits(Circuit::kWorkers) && state_.abandoned())) &&
       !path_.breaker.all_closed())
     return CloseSoon("it left while it waited");
-  if (const ClientLimit limit = buffers_.CheckProgress(*connection_, in_flight_, now_ms);
+  if (const ClientLimit limit =
+          buffers_.CheckProgress(*connection_, in_flight_ || parser_.waits(), now_ms);
       limit != ClientLimit::kNone)
     return CloseOver(limit);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);
@@ -569,6 +627,12 @@ void Session::Tick(int64_t now_ms) {
     connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});
     return;
   }
+  // A client that found the node full has a moment to show who it is.
+  constexpr int64_t kLoginMs = 2000;
+  if (record_->endpoint.surplus && !in_flight_ && now_ms - last_active_ms_ > kLoginMs &&
+      state_.login.place() == Login::Place::kWaiting &&
+      record_->output_bytes.load(std::memory_order_relaxed) == 0)
+    return services_.clients->CloseDisplaced(id());
   // An active client is disconnected after its next reply instead, so that no request is cut off.
   constexpr int64_t kQuietMs = 500;
   if (idle && record_->Has(connection::ClientRecord::kRoleOutdated) &&
@@ -591,7 +655,7 @@ void Session::UpdateRecord() {
   record_->active_ms.store(last_active_ms_, std::memory_order_relaxed);
   record_->db.store(state_.db(), std::memory_order_relaxed);
   record_->resp_version.store(state_.resp_version(), std::memory_order_relaxed);
-  record_->priority.store(static_cast<int>(state_.priority()), std::memory_order_relaxed);
+  record_->priority.store(static_cast<int>(state_.PriorityOf(nullptr)), std::memory_order_relaxed);
   record_->queued_commands.store(
       state_.in_transaction() ? static_cast<int>(state_.multi.queue.size()) : -1,
       std::memory_order_relaxed);

@@ -46,6 +46,7 @@ class Session final : public net::Connection::Handler,
   // Requests that arrived before the end of input are still answered, unless they block. As in
   // Redis, this makes `printf ... | nc` work.
   void OnEndOfInput(net::Connection& connection) override;
+  void OnHangUp(net::Connection& connection, int64_t queued_ns) override;
   // Requests that arrived before a reset still run, as in Redis. A client causes a reset whenever
   // it closes its socket with an unread reply.
   void OnBroken(net::Connection&, const Status&) override { state_.NoteAbandoned(); }
@@ -57,6 +58,7 @@ class Session final : public net::Connection::Handler,
   // --- LoopState::Member ---
   uint64_t id() const override { return state_.id(); }
   void Resubmit() override;
+  void OnMemoryTurn() override;
   // Enforces the idle timeout and the buffer limits.
   void Tick(int64_t now_ms) override;
   void CloseSoon(std::string_view reason) override;
@@ -68,7 +70,8 @@ class Session final : public net::Connection::Handler,
   void BeginPass(int64_t now_ns);
   void RunOnLoop() override;
   void LeavePause();
-  void OnClientLeft(int64_t now_ns, bool half_closed);
+  void NoteLeaving(int64_t silence_ns, int64_t now_ns);
+  void OnLeftUnread(int64_t waited_ns);
   void DeleteIfDone();
 
   // --- moving between loops ---
@@ -90,9 +93,11 @@ class Session final : public net::Connection::Handler,
   size_t UnsentBytes() const;
   bool OverOutputLimit(int64_t now_ms);
   void CloseOver(ClientLimit exceeded);
+  void TurnAway();
   bool HasReceivedOutput();
 
   // --- CLIENT LIST and INFO ---
+  bool FollowUser();
   void CountOutput(size_t bytes);
   void UpdateRecord();
   void UpdateUnsent();
@@ -110,6 +115,7 @@ class Session final : public net::Connection::Handler,
   SessionState state_;
   ClientBatch batch_;
 
+  UserMeter meter_;  // Follows the login while no batch is in flight.
   BatchTracer tracer_;
   BatchParser parser_;
   ClientBuffers buffers_;
@@ -120,6 +126,7 @@ class Session final : public net::Connection::Handler,
   bool moving_ = false;       // The session is between two loops, and registered with neither.
   bool holds_loop_ = false;   // The closed session keeps its loop alive until the batch returns.
   int64_t last_active_ms_ = 0;
+  int64_t input_wait_ns_ = 0;  // How long the batch has waited for memory before it was read.
   // The output that had not reached the client at the last tick. Unset after a new reply.
   std::optional<size_t> undelivered_bytes_;
   size_t reply_peak_ = 0;  // The largest total reply size of a single pass in the last few seconds.

@@ -36,6 +36,9 @@ constexpr health::Kind kThreadsStalled = {
 constexpr health::Kind kMaxmemory = {
     "maxmemory", Severity::kDegraded, kNoEffect,
     "delete keys, raise maxmemory, or choose a maxmemory-policy that evicts"};
+constexpr health::Kind kDatabaseFull = {
+    "database-full", Severity::kDegraded, kNoEffect,
+    "consume or delete the database's keys, or raise its limit in maxmemory-per-database"};
 constexpr health::Kind kMemoryPressure = {
     "memory-pressure", Severity::kDegraded, kNoEffect,
     "raise the container's limit, or lower maxmemory; INFO memory shows what takes the memory"};
@@ -113,7 +116,7 @@ constexpr int64_t kOutOfMemoryNoticeNs = 10'000'000'000;
 std::string DescribeOverload(Components& parts) {
   using scheduler::Priority;
   std::vector<std::string_view> open;
-  for (const Priority priority : {Priority::kHigh, Priority::kNormal, Priority::kLow}) {
+  for (const Priority priority : scheduler::kClientPriorities) {
     if (parts.breaker.Refuses(priority)) open.push_back(scheduler::PriorityName(priority));
   }
   return If(!open.empty(), fmt::format("the circuit breaker refuses requests of priority {}",
@@ -219,6 +222,7 @@ void ServerConditions::Check(health::ConditionList& out) {
   } else {
     out.Check(kMaxmemory, DescribeMemory());
   }
+  out.Check(kDatabaseFull, parts_.path.memory.databases().DescribeLimits());
   out.Check(kMemoryPressure, parts_.pressure.Describe());
   parts_.tier_control.CheckConditions(Evicts(), out);
   const bool pauses_all = parts_.dispatcher.pause_mode() == request::PauseMode::kAll;
@@ -231,10 +235,12 @@ void ServerConditions::Check(health::ConditionList& out) {
                           "network.read-only refuses writes"));
   out.Check(kImporting, If(parts_.engine->keyspace().import_id() != 0,
                            "only kiwi-ctl import may write, and no key expires or is evicted"));
+  const size_t clients = parts_.registry.count();
   const size_t clients_max = parts_.acceptor.max_clients();
   out.Check(kMaxClients,
-            If(parts_.registry.count() >= clients_max,
-               fmt::format("new clients are refused, because {} are connected", clients_max)));
+            If(clients >= clients_max || parts_.registry.limits().full(),
+               fmt::format("new clients may be refused, because {} of {} are connected", clients,
+                           clients_max)));
   out.Check(kOverloaded, DescribeOverload(parts_));
   out.Check(kSecondLeader, parts_.engine->node().driver().second_leader());
   out.Check(kForeignCaller, parts_.membership.identity.DescribeForeignCaller());

@@ -35,6 +35,8 @@ void Cron::Tick() {
     parts_.path.memory.budget().Measure(limit);
   const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;
   parts_.path.memory.databases().Tick(now_ms);
+  parts_.path.shares.Tick(parts_.loops, parts_.client_settings.priorities_enabled(),
+                          SystemClock().MonotonicNs());
   parts_.dispatcher.EndPauseInTime(now_ms);
   if (!parts_.dispatcher.paused()) parts_.path.blocked.ResumeAfterPause();
   if (!parts_.path.admission.ServesAll())

@@ -226,7 +226,9 @@ void PoolAutoscaler::ObserveLoops(scheduler::Observation* o) {
   std::map<const net::Loop*, int64_t> totals;
   int64_t busy_ns = 0;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
-    o->low_batches += request::LoopState::Of(loop).channel().taken(scheduler::Priority::kLow);
+    const scheduler::PriorityChannel& channel = request::LoopState::Of(loop).channel();
+    o->low_batches +=
+        channel.taken(scheduler::Priority::kHeavy) + channel.taken(scheduler::Priority::kLow);
     o->network_queued += loop.waiting();
     const int64_t total_ns = loop.total_busy_ns();
     totals[&loop] = total_ns;

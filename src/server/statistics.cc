@@ -195,6 +195,8 @@ void Components::AddStats(metrics::Report& out) {
   monitoring.memory.AddStats(out);
   registry.AddStats(out);
   path.AddStats(loops, out);
+  path.accounts.AddStats(
+      [this](const std::string& user) { return registry.limits().ConnectionsOf(user); }, out);
   engine->node().AddStats(started_unix_ms, out);
   membership.AddStats(out);
   stats.AddStats(engine->node().id(), out);

@@ -10,6 +10,7 @@
 #include <cmath>
 
 #include "base/check.h"
+#include "base/display.h"
 #include "base/metrics/histogram.h"
 #include "base/text.h"
 
@@ -19,10 +20,10 @@ namespace {
 constexpr size_t kLabelBytesMax = 1024;
 
 // Indexed by the position of the Section's bit.
-constexpr std::array<std::string_view, 20> kSectionTitles = {
-    "Server",  "TLS",     "Clients",      "Memory",     "Persistence",  "Stats",   "Replication",
-    "CPU",     "Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace",
-    "Runtime", "Tiering", "Raft",         "Health",     "History",      "Sentinel"};
+constexpr std::array<std::string_view, 21> kSectionTitles = {
+    "Server",  "TLS",     "Clients",      "Memory",     "Persistence",  "Stats",     "Replication",
+    "CPU",     "Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster",   "Keyspace",
+    "Runtime", "Tiering", "Raft",         "Health",     "History",      "Userstats", "Sentinel"};
 static_assert(kInfoSections == (1u << kSectionTitles.size()) - 1);
 
 size_t BitOf(Sections section) { return static_cast<size_t>(std::countr_zero(section)); }
@@ -116,7 +117,7 @@ std::string Report::MetricsText() const {
 prometheus::ClientMetric& Samples::NewSample(Labels labels) {
   prometheus::ClientMetric& sample = family_->metric.emplace_back();
   const auto add = [&sample](std::string_view name, std::string_view value) {
-    sample.label.push_back({std::string(name), Printable(value, kLabelBytesMax)});
+    sample.label.push_back({std::string(name), Printable(EscapeText(value), kLabelBytesMax)});
   };
   for (const auto& [name, value] : common_) add(name, value);
   for (const auto& [name, value] : labels) add(name, value);

@@ -60,12 +60,13 @@ enum Section : uint32_t {
   kInfoRaft = 1u << 16,  // Also shown by RAFT.STATUS. INFO prefixes each field name with "raft_".
   kInfoHealth = 1u << 17,
   kInfoHistory = 1u << 18,
-  kInfoSentinel = 1u << 19,  // Only on the Sentinel port.
-  kPageRuntime = 1u << 20,
-  kPageRaft = 1u << 21,
-  kPageStorage = 1u << 22,
-  kPageShard = 1u << 23,
-  kPageOverview = 1u << 24,  // Only for the status page.
+  kInfoUsers = 1u << 19,
+  kInfoSentinel = 1u << 20,  // Only on the Sentinel port.
+  kPageRuntime = 1u << 21,
+  kPageRaft = 1u << 22,
+  kPageStorage = 1u << 23,
+  kPageShard = 1u << 24,
+  kPageOverview = 1u << 25,  // Only for the status page.
 };
 using Sections = uint32_t;  // A set of Section bits.
 inline constexpr Sections kInfoSections = kPageRuntime - 1;

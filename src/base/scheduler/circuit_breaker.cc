@@ -8,6 +8,14 @@ namespace {
 
 constexpr size_t kHighest = static_cast<size_t>(Priority::kHigh);  // highest level that can open
 
+// Changes of a half-open level's limit, in tenths of a probe. They balance where one probe in six
+// fails, whatever the clients' timeouts and the cost of their requests are.
+constexpr int64_t kProbeTenths = 10;
+constexpr int64_t kSuccessTenths = 1;
+constexpr int64_t kFailureTenths = 5;
+// Longer than the time between two overshoots of that limit, for timeouts of up to two windows.
+constexpr int64_t kWindowsWithoutFailure = 10;
+
 }  // namespace
 
 std::string_view BreakerStateName(BreakerState state) {
@@ -22,9 +30,9 @@ std::string_view FailureKindName(FailureKind kind) {
 }
 
 std::string_view BreakerCauseName(BreakerCause cause) {
-  constexpr std::array<std::string_view, 9> kNames = {
-      "failures", "stalled",      "level-above",  "open-time-over", "probes-passed",
-      "idle",     "probe-failed", "switched-off", "recovered"};
+  constexpr std::array<std::string_view, 10> kNames = {
+      "failures", "stalled",  "level-above",  "open-time-over", "probes-passed",
+      "idle",     "no-queue", "probe-failed", "switched-off",   "recovered"};
   return kNames[static_cast<size_t>(cause)];
 }
 
@@ -75,7 +83,8 @@ CircuitBreaker::Admission CircuitBreaker::Admit(Priority priority, bool may_prob
   Level& level = levels_[Index(priority)];
   if (level.state == BreakerState::kClosed) return {};
   if (level.state == BreakerState::kOpen || !may_probe ||
-      level.probes_out + level.probes_passed >= options_.probe_count) {
+      static_cast<int64_t>(level.probes_out) >= level.limit_tenths / kProbeTenths) {
+    level.refused_ms = now_ms_;
     return {.verdict = Verdict::kRefused};
   }
   ++level.probes_out;
@@ -100,26 +109,52 @@ void CircuitBreaker::EndProbe(Priority priority, uint64_t probe, ProbeResult res
   Level& level = levels_[l];
   if (level.state != BreakerState::kHalfOpen || level.probe != probe) return;
   --level.probes_out;
-  if (result == ProbeResult::kFailed) return Open(l, BreakerCause::kProbeFailed, {});
   if (result == ProbeResult::kProvedNothing) return;
-  if (++level.probes_passed >= options_.probe_count)
-    Change(l, BreakerState::kClosed, BreakerCause::kProbesPassed, {});
+  if (result == ProbeResult::kSucceeded) {
+    ++level.probes_passed;
+    level.limit_tenths += kSuccessTenths;
+    return;
+  }
+  level.failed_ms = now_ms_;
+  level.limit_tenths -= kFailureTenths;
+  const bool admits_none = level.limit_tenths < kProbeTenths;
+  if (result == ProbeResult::kFailed && (admits_none || level.probes_passed == 0)) {
+    Open(l, BreakerCause::kProbeFailed, {});
+  } else if (admits_none) {
+    Change(l, BreakerState::kClosed, BreakerCause::kNoQueue, {});
+  }
 }
 
 void CircuitBreaker::Tick(int64_t now_ms) {
   now_ms_ = std::max(now_ms_, now_ms);
   if (!options_.enabled) return;
   for (size_t l = kHighest; l < kPriorityCount; ++l) {
-    Level& level = levels_[l];
-    if (level.state == BreakerState::kHalfOpen && level.probes_out == 0 &&
-        now_ms_ >= level.open_until_ms + options_.window_ms)
-      Change(l, BreakerState::kClosed, BreakerCause::kIdle, {});
-    if (level.state != BreakerState::kOpen || now_ms_ < level.open_until_ms) continue;
-    level.probe = next_probe_++;
-    level.probes_out = level.probes_passed = 0;
-    Change(l, BreakerState::kHalfOpen, BreakerCause::kOpenTimeOver, {});
+    const Level& level = levels_[l];
+    if (level.state == BreakerState::kOpen && now_ms_ >= level.open_until_ms) {
+      BeginProbing(l);
+    } else if (level.state == BreakerState::kHalfOpen && HasRecovered(level)) {
+      const bool probed = level.probes_passed >= options_.probe_count;
+      Change(l, BreakerState::kClosed, probed ? BreakerCause::kProbesPassed : BreakerCause::kIdle,
+             {});
+    }
   }
   Evaluate();
+}
+
+void CircuitBreaker::BeginProbing(size_t l) {
+  Level& level = levels_[l];
+  level.probe = next_probe_++;
+  level.probes_out = level.probes_passed = 0;
+  level.limit_tenths = kProbeTenths * static_cast<int64_t>(options_.probe_count);
+  level.refused_ms = level.failed_ms = now_ms_;
+  Change(l, BreakerState::kHalfOpen, BreakerCause::kOpenTimeOver, {});
+}
+
+bool CircuitBreaker::HasRecovered(const Level& level) const {
+  // The limit grows slowly if requests are slow, and must not refuse patient clients for long.
+  if (now_ms_ - level.failed_ms >= kWindowsWithoutFailure * options_.window_ms) return true;
+  return now_ms_ - std::max(level.refused_ms, level.failed_ms) >= options_.window_ms &&
+         (level.probes_passed >= options_.probe_count || level.probes_out == 0);
 }
 
 // Opens the levels that have too many failures. Starts with Low, so that if two levels fail at
@@ -179,6 +214,15 @@ void CircuitBreaker::Close(int64_t now_ms) {
     if (levels_[l].state != BreakerState::kClosed)
       Change(l, BreakerState::kClosed, BreakerCause::kRecovered, {});
   }
+}
+
+void CircuitBreaker::Forgive(Priority level, int64_t now_ms) {
+  now_ms_ = std::max(now_ms_, now_ms);
+  const size_t l = Index(level);
+  if (levels_[l - 1].state != BreakerState::kClosed) return;
+  if (levels_[l].state != BreakerState::kClosed)
+    Change(l, BreakerState::kClosed, BreakerCause::kRecovered, {});
+  levels_[l].count_from = BucketNumber() + 1;
 }
 
 void CircuitBreaker::SetOptions(const BreakerOptions& options, int64_t now_ms) {

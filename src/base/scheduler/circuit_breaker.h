@@ -8,9 +8,13 @@
 // applied to the level's own counts, and also to the combined counts of the level and the levels
 // above it. Opening a level also opens all lower ones. Critical never opens.
 //
-// After open_ms, a level becomes half-open and admits probe_count requests as probes. If all of
-// them succeed, it closes and starts a new window. If one fails, it opens again. It also closes if
-// a whole window passes with too few requests to probe it.
+// After open_ms, a level becomes half-open. It then admits requests as probes, at first probe_count
+// at a time. Each success raises that limit a little, and each failure lowers it by more. During a
+// lasting overload, the level thus admits as many requests as can be answered in time. It leaves
+// that state in one of these ways:
+//   - It opens again if a probe fails before any has succeeded, or if the limit falls to 0.
+//   - It closes if the limit falls to 0 because of a kLate probe.
+//   - It closes after a window without a refusal or failure, or ten windows without a failure.
 #pragma once
 
 #include <array>
@@ -60,6 +64,7 @@ enum class BreakerCause : uint8_t {
   kOpenTimeOver,  // open to half-open
   kProbesPassed,  // half-open to closed
   kIdle,          // half-open to closed: too few requests have come
+  kNoQueue,       // half-open to closed: clients leave even if nobody waits before them
   kProbeFailed,   // half-open to open
   kSwitchedOff,   // to closed: the breaker was disabled
   kRecovered,     // to closed: see CircuitBreaker::Close
@@ -89,6 +94,7 @@ class CircuitBreaker {
   enum class ProbeResult : uint8_t {
     kSucceeded,
     kFailed,
+    kLate,           // The client has left, but its timeout may be too short for any server.
     kProvedNothing,  // Inconclusive; another request may be admitted as a probe instead.
   };
 
@@ -102,13 +108,16 @@ class CircuitBreaker {
   // Reports the result of a probe that Admit has let through. Probes from an earlier half-open
   // period are ignored.
   void EndProbe(Priority level, uint64_t probe, ProbeResult result, int64_t now_ms);
-  // Opens levels that have too many failures, and makes levels half-open once open_ms has passed.
-  // Call it a few times per second.
+  // Opens levels that have too many failures, and makes the changes that are due by time. Call it a
+  // few times per second.
   void Tick(int64_t now_ms);
   // Opens all levels for another open_ms, because the resource is known to be stalled.
   void HoldOpen(int64_t now_ms);
   // Closes all levels without probes, because the resource is known to work again.
   void Close(int64_t now_ms);
+  // Closes one level and forgets its failures, because their cause has moved to a lower level. Does
+  // nothing unless the level above is closed. `level` must be below High.
+  void Forgive(Priority level, int64_t now_ms);
   // Changing window_ms resets the counts in the window.
   void SetOptions(const BreakerOptions& options, int64_t now_ms);
 
@@ -139,6 +148,10 @@ class CircuitBreaker {
     uint64_t probe = 0;  // number of the current half-open period
     uint64_t probes_out = 0;
     uint64_t probes_passed = 0;
+    int64_t limit_tenths = 0;  // of probes_out
+    // The last refusal and failure of the half-open period, or its start.
+    int64_t refused_ms = 0;
+    int64_t failed_ms = 0;
     uint64_t opened = 0;
     BreakerCounts totals;
     std::array<Bucket, kBuckets> window;
@@ -151,6 +164,8 @@ class CircuitBreaker {
   BreakerCounts Evidence(size_t first, size_t level) const;
   bool ExceedsThreshold(const BreakerCounts& counts) const;
   void Evaluate();
+  void BeginProbing(size_t level);
+  bool HasRecovered(const Level& level) const;
   void Open(size_t level, BreakerCause cause, const BreakerCounts& window);
   void Change(size_t level, BreakerState to, BreakerCause cause, const BreakerCounts& window);
 

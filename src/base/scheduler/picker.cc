@@ -7,8 +7,13 @@ namespace kiwi::scheduler {
 
 void Picker::SetPolicy(const SchedulingPolicy& policy) {
   policy_ = policy;
+  // Heavy lies halfway between its neighbours.
+  const auto heavy = static_cast<size_t>(Priority::kHeavy);
+  for (int& weight : policy_.weights) weight *= 2;
+  policy_.weights[heavy] = (policy_.weights[heavy - 1] + policy_.weights[heavy + 1]) / 2;
   initial_credit_ns_ = policy.weighted ? 0 : -kGraceNs * policy.floor_percent / 100;
   credit_ns_.fill(initial_credit_ns_);
+  kept_ns_.fill(0);
 }
 
 Picker::Turn Picker::Pick(PrioritySet waiting) {
@@ -22,11 +27,13 @@ Picker::Turn Picker::Pick(PrioritySet waiting) {
   }
   if (owed != highest) return Promote(static_cast<Priority>(owed));
   credit_ns_[highest] = initial_credit_ns_;
+  kept_ns_[highest] = 0;
   return {.priority = static_cast<Priority>(highest)};
 }
 
 Picker::Turn Picker::Promote(Priority priority) {
   credit_ns_[static_cast<size_t>(priority)] -= kSliceNs;
+  kept_ns_[static_cast<size_t>(priority)] = kKeptNs;
   return {.priority = priority, .promoted = true};
 }
 
@@ -43,8 +50,10 @@ void Picker::Charge(Turn turn, int64_t ns, PrioritySet waiting) {
     int64_t& credit = credit_ns_[level];
     credit +=
         policy_.weighted ? ns * policy_.weights[level] / total : ns * policy_.floor_percent / 100;
-    // A priority that does not wait pays off its debt, but saves nothing.
-    if ((waiting >> level & 1) == 0) credit = std::min(credit, initial_credit_ns_);
+    if ((waiting >> level & 1) != 0) continue;
+    // A priority that does not wait pays off its debt. It saves at most for its next request.
+    kept_ns_[level] = std::max<int64_t>(0, kept_ns_[level] - ns);
+    credit = std::min(credit, kept_ns_[level] > 0 ? kSliceNs : initial_credit_ns_);
   }
 }
 

@@ -4,7 +4,9 @@
 // The highest waiting priority is served, but every other one has a floor: a share of the time. A
 // priority earns credit while others are served, and is promoted once that covers its last turn.
 // Under strict scheduling it is first passed over for kGraceNs, so that a short burst of urgent
-// work is not interrupted. Critical always comes first, and its time counts for nobody.
+// work is not interrupted. Once promoted, it keeps its floor between requests too, until the burst
+// ends or it has been idle for kKeptNs. Critical always comes first, and its time counts for
+// nobody.
 #pragma once
 
 #include <array>
@@ -25,11 +27,13 @@ using PrioritySet = unsigned;
 constexpr PrioritySet SetOf(Priority priority) { return 1U << static_cast<unsigned>(priority); }
 // Returns `lowest` and all priorities above it.
 constexpr PrioritySet DownTo(Priority lowest) { return 2 * SetOf(lowest) - 1; }
+// These priorities are always sliced, and share the log's window and a limit of workers.
+inline constexpr PrioritySet kBelowNormal = SetOf(Priority::kHeavy) | SetOf(Priority::kLow);
 
 struct SchedulingPolicy {
   bool weighted =
       false;  // The floors are the weights, relative to those of the waiting priorities.
-  std::array<int, kPriorityCount> weights = {0, 3, 2, 1};
+  std::array<int, kPriorityCount> weights = {0, 3, 2, 0, 1};  // The picker derives Heavy's.
   int floor_percent = 5;  // Under strict scheduling. With 0, a priority can starve.
 
   bool operator==(const SchedulingPolicy&) const = default;
@@ -39,6 +43,7 @@ struct SchedulingPolicy {
 class Picker {
  public:
   static constexpr int64_t kGraceNs = 50'000'000;
+  static constexpr int64_t kKeptNs = 1'000'000'000;
   struct Turn {
     Priority priority = Priority::kCritical;
     bool promoted = false;  // It passes a higher priority, and should end after one slice.
@@ -46,7 +51,6 @@ class Picker {
 
   Picker() { SetPolicy({}); }
   void SetPolicy(const SchedulingPolicy& policy);
-  const SchedulingPolicy& policy() const { return policy_; }
 
   // `waiting` must not be empty.
   Turn Pick(PrioritySet waiting);
@@ -61,6 +65,7 @@ class Picker {
   int64_t initial_credit_ns_ = 0;
   // A promotion takes one slice in advance, so that parallel workers do not all promote at once.
   std::array<int64_t, kPriorityCount> credit_ns_ = {};
+  std::array<int64_t, kPriorityCount> kept_ns_ = {};  // The rest of kKeptNs.
 };
 
 }  // namespace kiwi::scheduler

@@ -17,8 +17,11 @@
 namespace kiwi::scheduler {
 namespace {
 
-// True while the thread runs a Low task, which counts toward ChannelOptions::low_running_max.
-thread_local bool t_runs_low = false;
+// The thread's tasks that count toward ChannelOptions::low_running_max. A Low task may yield to a
+// Heavy one.
+thread_local int t_runs_low = 0;
+
+bool IsBelowNormal(Priority priority) { return (SetOf(priority) & kBelowNormal) != 0; }
 
 // The turn of the innermost task that a thread runs. Yield ends it, and begins another.
 struct RunningTurn {
@@ -92,7 +95,7 @@ struct PriorityChannel::Impl {
   std::array<int, kPriorityCount> yielding KIWI_GUARDED_BY(mu) = {};  // The tasks inside Yield.
 
   PrioritySet Claimable(PrioritySet waiting) const {
-    return low_running < low_running_max ? waiting : waiting & ~SetOf(Priority::kLow);
+    return low_running < low_running_max ? waiting : waiting & ~kBelowNormal;
   }
 
   // Returns the task for a turn that was just picked, unless its push has not ended yet.
@@ -102,7 +105,7 @@ struct PriorityChannel::Impl {
       Charge(turn, 0, waiting);
       return {};
     }
-    if (turn.priority == Priority::kLow) ++low_running;
+    if (IsBelowNormal(turn.priority)) ++low_running;
     return {.task = task, .turn = turn};
   }
 
@@ -156,18 +159,17 @@ PriorityChannel::Claimed PriorityChannel::Claim(Priority lowest) {
 void PriorityChannel::Run(const Claimed& claimed) {
   // This thread may have consumed the wake-up for an urgent task, and may now run for a long time.
   if ((waiting() & DownTo(kUrgent)) != 0) WakeReserve();
-  const bool low = claimed.turn.priority == Priority::kLow;
+  const bool low = IsBelowNormal(claimed.turn.priority);
   RunningTurn running{claimed.turn};
   RunningTurn* const outer = std::exchange(t_running, &running);
-  t_runs_low |= low;
+  t_runs_low += low;
   claimed.task->Run();
   t_running = outer;
   if (low) {
-    t_runs_low = false;
+    --t_runs_low;
     --impl_->low_running;
     // This thread may be given another priority next.
-    if ((waiting() & SetOf(Priority::kLow)) != 0 && waiting() != SetOf(Priority::kLow))
-      WakeWorkers(1);
+    if ((waiting() & kBelowNormal) != 0 && (waiting() & ~kBelowNormal) != 0) WakeWorkers(1);
   }
   const uint64_t ns = Ticks::ToNs(running.since_ticks, Ticks::Now());
   MutexLock lock(impl_->mu);
@@ -206,13 +208,13 @@ void PriorityChannel::Yield(Priority lowest) {
 }
 
 void PriorityChannel::BeginLongWait() {
-  if (!t_runs_low) return;
-  --impl_->low_running;
+  if (t_runs_low == 0) return;
+  impl_->low_running -= t_runs_low;
   WakeWorkers(1);
 }
 
 void PriorityChannel::EndLongWait() {
-  if (t_runs_low) ++impl_->low_running;
+  if (t_runs_low != 0) impl_->low_running += t_runs_low;
 }
 
 void PriorityChannel::WaitForWork(int timeout_ms) {
@@ -232,6 +234,8 @@ void PriorityChannel::SetOptions(const ChannelOptions& options) {
   static const auto cores = static_cast<int>(CoreCount());
   for (size_t level = 0; level < kPriorityCount; ++level)
     impl_->capacity[level] = options.capacity[level];
+  impl_->capacity[static_cast<size_t>(Priority::kHeavy)] =
+      options.capacity[static_cast<size_t>(Priority::kNormal)];
   impl_->low_running_max =
       options.low_running_max != 0 ? options.low_running_max : std::max(1, cores - 1);
   MutexLock lock(impl_->mu);

@@ -26,11 +26,12 @@ class Task {
 };
 
 struct ChannelOptions {
-  // The number of queued tasks at which a priority is full. Critical never is.
-  std::array<size_t, kPriorityCount> capacity = {SIZE_MAX, 1024, 1024, 1024};
+  // The number of queued tasks at which a priority is full. Critical never is. Heavy has the
+  // capacity of Normal.
+  std::array<size_t, kPriorityCount> capacity = {SIZE_MAX, 1024, 1024, 0, 1024};
   SchedulingPolicy scheduling = {};
-  // Claim hands out no more Low tasks at once. 0 stands for one fewer than there are cores, and at
-  // least one, so that other requests find a free core.
+  // Claim hands out no more Heavy and Low tasks at once. 0 stands for one fewer than there are
+  // cores, and at least one, so that other requests find a free core.
   int low_running_max = 0;
 };
 
@@ -67,7 +68,7 @@ class PriorityChannel {
   // far as the picker prefers them. Their time is not charged to the interrupted task. Does nothing
   // outside Run.
   void Yield(Priority lowest);
-  // Stops and resumes counting the calling thread's Low task, if it runs one, while it only waits.
+  // Stops and resumes counting the calling thread's Heavy and Low tasks while it only waits.
   void BeginLongWait();
   void EndLongWait();
   // Blocks until Claim may find a task or the worker is woken, for at most timeout_ms. Wake-ups are

@@ -197,7 +197,7 @@ struct Observation {
   // Totals since the start.
   uint64_t backpressure_events = 0;
   uint64_t commands_done = 0;
-  uint64_t low_batches = 0;  // Those of Low priority that the present loops have run.
+  uint64_t low_batches = 0;  // The Heavy and Low ones that the present loops have run.
 };
 
 struct ScalerDecision {

@@ -88,6 +88,9 @@ class ClientSettings {
     const PriorityTable& t = priorities_[table];
     return (chosen ? t.granted[static_cast<size_t>(*chosen)] : t.fallback).load(kRelaxed);
   }
+  bool priorities_enabled() const {
+    return ConnectionPriority(scheduler::Priority::kLow, 0) != scheduler::Priority::kNormal;
+  }
   // The read consistency for connections that have not used CLIENT CONSISTENCY.
   commands::ReadConsistency default_consistency() const {
     return default_consistency_.load(kRelaxed);

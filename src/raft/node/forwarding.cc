@@ -18,6 +18,7 @@ constexpr uint8_t kTraced = 8;
 constexpr uint8_t kBulk = 16;
 constexpr uint8_t kHasStripes = 32;
 constexpr uint8_t kHasCost = 64;
+constexpr uint8_t kStepsBack = 128;  // Turns Normal into Heavy. Version 0.13 ignores it.
 constexpr uint64_t kCostNsMax = uint64_t{1} << 40;
 constexpr uint64_t kGrowthMax = uint64_t{1} << 50;
 constexpr size_t kHeadBytesMax = 9 + 2 * kMaxVarint64Bytes;
@@ -26,6 +27,16 @@ constexpr size_t kHeadBytesMax = 9 + 2 * kMaxVarint64Bytes;
 constexpr uint64_t kUnnamed = 0;
 constexpr size_t kProposalHeadBytesMax = 6 * kMaxVarint64Bytes + 1 + kTraceIdBytesMax;
 static_assert(kProposalHeadBytesMax <= kProposalOverhead);
+
+uint8_t FlagsOfPriority(scheduler::Priority priority) {
+  if (priority != scheduler::Priority::kHeavy) return static_cast<uint8_t>(Renumbered(priority));
+  return static_cast<uint8_t>(scheduler::Priority::kNormal) | kStepsBack;
+}
+
+scheduler::Priority PriorityInFlags(uint8_t flags) {
+  if ((flags & kStepsBack) != 0) return scheduler::Priority::kHeavy;
+  return Renumbered(static_cast<scheduler::Priority>(flags & kPriorityMask));
+}
 
 void AppendHead(uint64_t run_id, std::string* out) {
   out->push_back(static_cast<char>(kFormat));
@@ -76,7 +87,7 @@ std::string EncodeForward(uint64_t run_id, Term term, LogIndex commit,
   PutVarint(&message, commit);
   for (const auto& [sequence, proposal] : proposals) {
     PutVarint(&message, sequence);
-    const auto priority = static_cast<uint8_t>(proposal->priority());
+    const uint8_t priority = FlagsOfPriority(proposal->priority());
     const std::string_view trace = proposal->trace().id;
     const Stripes stripes = proposal->stripes();
     const bool has_cost = with_costs && proposal->has_client();
@@ -152,7 +163,7 @@ Result<std::vector<RemoteProposal*>> RemoteProposal::Decode(
     proposal->growth_ = head.growth;
     proposal->cost_ns_ = static_cast<int64_t>(std::min(head.cost_ns, kCostNsMax));
     proposal->stripes_ = head.stripes;
-    proposal->priority_ = static_cast<scheduler::Priority>(head.flags & kPriorityMask);
+    proposal->priority_ = PriorityInFlags(head.flags);
     proposal->slow_ = (head.flags & kSlow) != 0;
     proposal->bulk_ = (head.flags & kBulk) != 0;
     proposal->answer_ = answer;

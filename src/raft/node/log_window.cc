@@ -9,7 +9,7 @@ using scheduler::Priority;
 LogWindow::Room LogWindow::RoomAt(LogIndex applied, int64_t now_ns) {
   for (; !unapplied_.empty() && unapplied_.front().index <= applied; unapplied_.pop_front())
     unapplied_ns_ -= unapplied_.front().cost_ns;
-  Room room{.limited = SetOf(Priority::kLow),
+  Room room{.limited = scheduler::kBelowNormal,
             .cost_ns = std::max(scheduler::kSliceNs, commit_latency_.ns() / 2) - unapplied_ns_};
   if (now_ns < limits_normal_until_ns_) room.limited |= SetOf(Priority::kNormal);
   if (late_.empty()) [[likely]]
@@ -25,7 +25,7 @@ LogWindow::Room LogWindow::RoomAt(LogIndex applied, int64_t now_ns) {
     room.held = room.limited;
     room.held_until_ns = all_floor_ns_;
   } else if (late_.size() > lagging(kSickNs)) {
-    room.held = SetOf(Priority::kLow);
+    room.held = scheduler::kBelowNormal;
     room.held_until_ns = low_floor_ns_;
   }
   if (now_ns >= room.held_until_ns) room.held = 0;

@@ -2,12 +2,12 @@
 // applied in order, so an urgent write waits for all that precede it, on every node.
 //
 // The window counts the estimated time to apply (Proposal::cost_ns). It is one slice, or half the
-// shortest recent commit latency if that is more, and one proposal always fits. It applies to Low,
-// and to Normal for a minute after a client's High write.
+// shortest recent commit latency if that is more, and one proposal always fits. It applies to Low
+// and Heavy, and to Normal for a minute after a client's High write.
 //
 // Followers report how long their oldest committed entry has waited for its apply. While one is
-// late, Low gets only its floor. While a majority is behind, all clients are held back, because a
-// failover would have to wait for that backlog.
+// late, Low and Heavy get only a floor. While a majority is behind, all clients are held back,
+// because a failover would have to wait for that backlog.
 #pragma once
 
 #include <cstdint>

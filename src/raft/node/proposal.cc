@@ -102,7 +102,10 @@ size_t ProposalQueue::TakeOthers(size_t max_bytes, const LogWindow::Room& room,
     picker_.Charge(turn, cost_ns, Waiting());  // A blocked priority earns its floor too.
     if (!fits) break;
     bytes += next;
-    if ((room.limited & SetOf(turn.priority)) != 0) taken->limited_ns += cost_ns;
+    // The window is half as wide again for Heavy. A window of its own would leave Low no floor.
+    if ((room.limited & SetOf(turn.priority)) != 0)
+      taken->limited_ns +=
+          cost_ns - (turn.priority == scheduler::Priority::kHeavy ? cost_ns / 3 : 0);
     taken->high_client |= turn.priority == scheduler::Priority::kHigh && proposal->has_client();
     out->push_back(proposal);
     remote_ -= proposal->remote();

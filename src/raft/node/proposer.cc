@@ -149,12 +149,12 @@ Proposer::Draft Proposer::TakeDraft(const Core& core, ProposalQueue::Bulk bulk) 
   if (tracker_.leads()) {
     // Set throttled_ before reading the applied index. If the applier advances in between, it then
     // clears the set and wakes the log thread.
-    throttled_ = SetOf(scheduler::Priority::kLow);
+    throttled_ = scheduler::kBelowNormal;
     room = window_.RoomAt(parts_.applied->index(), now_ns);
   }
   Draft draft{.now_ns = now_ns};
   const ProposalQueue::Taken taken = queue_.Take(BatchBytesMax(), bulk, &draft.proposals, room);
-  scheduler::PrioritySet unchanged = SetOf(scheduler::Priority::kLow);
+  scheduler::PrioritySet unchanged = scheduler::kBelowNormal;
   throttled_.compare_exchange_strong(unchanged, taken.blocked);
   if (!tracker_.leads()) throttled_ = 0;
   if (taken.high_client) window_.OnHighWrite(now_ns);

@@ -91,6 +91,7 @@
 #include "raft/node/proposal.h"
 #include "raft/node/read_queue.h"
 #include "request/batch/breaker.h"
+#include "request/batch/memory_queue.h"
 #include "request/batch/session_state.h"
 #include "request/batch/stats.h"
 
@@ -218,8 +219,6 @@ class Requests {
   bool slow() const { return slow_; }
   // Returns true if a request uses the keyspace, so that the circuit breaker applies to the batch.
   bool on_keyspace() const { return on_keyspace_; }
-  // Returns true if nothing is lost by dropping the requests.
-  bool only_reads() const;
   int64_t cost_ns() const { return cost_ns_; }  // See CostModel.
   // Returns true if a request may be slow by design (BLPOP, WAIT, DEBUG, RAFT commands and so on).
   bool own_pace() const { return own_pace_; }
@@ -406,6 +405,8 @@ class PassMemory {
     budget_.taken -= bytes;
     return bytes;
   }
+  // Call this when the request that may have waited for memory is finished.
+  void LeaveQueue() { place_.reset(); }
 
  private:
   friend class MemoryLimiter;
@@ -419,10 +420,13 @@ class PassMemory {
     bool incomplete = false;  // A script of the pass may add more than was reserved.
   };
   Budget budget_;
+  std::vector<std::pair<int, Budget>> database_budgets_;  // The same for maxmemory-per-database.
   // The share of the node's account (memory/write_estimate.h).
   uint64_t peak_ = 0;
   uint64_t unapplied_ = 0;
   memory::Reservation held_{memory::Use::kWrites};  // Empty while peak_ is small.
+  std::unique_ptr<MemoryQueue::Place>
+      place_;  // Set while the next request waits for held_ to grow.
 };
 
 // The progress of a batch, grouped by the class that writes it. README.md lists the exceptions.
@@ -477,6 +481,8 @@ struct PassOutcome {
   // All times are set only if `times.sampled` is true. A timed or traced pass sets at least
   // `dequeued`.
   PassTimes times;
+  uint64_t processor_ns =
+      0;  // The time of the commands, until the session counts it for their user.
 
   size_t reply_bytes() const { return replies.size() + shared.bytes(); }
   resp::ReplyWriter WriterFor(const Request& request) {
@@ -623,11 +629,14 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
     constexpr int64_t kReplyNs = 8000;  // The system call that sends the replies.
     return kReplyNs + requests.cost_ns();
   }
-  // A woken batch inherits the priority of the writer whose reply waits for it.
+  // A woken batch inherits the priority of the writer whose reply waits for it. A client that has
+  // waited for a key keeps its place before later ones, even if its user has stepped back.
   scheduler::Priority priority() const final {
-    return pass.held_reply == nullptr
-               ? requests.priority()
-               : std::min(requests.priority(), pass.held_reply->requests.priority());
+    scheduler::Priority own = requests.priority();
+    if (own == scheduler::Priority::kHeavy && wait.waited() && wait.request >= pass.begin)
+        [[unlikely]]
+      own = scheduler::Priority::kNormal;
+    return pass.held_reply == nullptr ? own : std::min(own, pass.held_reply->requests.priority());
   }
   bool slow() const final { return pass.log.slow; }
   raft::Stripes stripes() const final { return pass.log.stripes.bits(); }

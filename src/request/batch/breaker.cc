@@ -21,7 +21,9 @@ Breaker::Breaker(const BreakerSettings& settings, Log log) : log_(std::move(log)
 
 void Breaker::SetSettings(const BreakerSettings& settings, int64_t now_ns) {
   for (size_t l = 0; l < scheduler::kPriorityCount; ++l)
-    timeout_ns_[l].store(settings.timeout_ms[l] * kNsPerMs, std::memory_order_relaxed);
+    timeout_ns_[l].store(
+        settings.timeout_ms[static_cast<Priority>(l) == Priority::kHeavy ? l - 1 : l] * kNsPerMs,
+        std::memory_order_relaxed);
   for (const Circuit circuit : kCircuits)
     Update(circuit, [&](CircuitBreaker& c) { c.SetOptions(settings.circuit, now_ns / kNsPerMs); });
 }
@@ -35,6 +37,11 @@ bool Breaker::Ask(Circuit circuit, Priority level, WatchedBatch& batch) {
          [&](CircuitBreaker& c) { admission = c.Admit(level, /*may_probe=*/true, now_ms); });
   batch.probe_[circuit] = admission.probe;
   return admission.verdict != CircuitBreaker::Verdict::kRefused;
+}
+
+void Breaker::Forgive(Priority level, int64_t now_ns) {
+  for (const Circuit circuit : kCircuits)
+    Update(circuit, [&](CircuitBreaker& c) { c.Forgive(level, now_ns / kNsPerMs); });
 }
 
 void Breaker::FollowLog(int64_t now_ms) {
@@ -81,7 +88,7 @@ void Breaker::Update(Circuit circuit, const std::function<void(CircuitBreaker&)>
   }
   scheduler::PrioritySet not_closed = 0;
   for (const CircuitBreaker& each : circuits_.values) {
-    for (const Priority level : {Priority::kHigh, Priority::kNormal, Priority::kLow})
+    for (const Priority level : scheduler::kClientPriorities)
       not_closed |= each.state(level) == BreakerState::kClosed ? 0 : SetOf(level);
   }
   not_closed_.store(not_closed, std::memory_order_relaxed);
@@ -119,6 +126,15 @@ BreakerStatus Breaker::Status(int64_t now_ns) const {
 
 // --- the waits of one loop ---
 
+namespace {
+
+// A wait is to blame for a client's leaving if it has taken at least this fraction of its time.
+constexpr int64_t kBlameDivisor = 4;
+// A healthy log can be slower than a client's timeout. From this duration on, it is not healthy.
+constexpr int64_t kSlowLogNs = 250'000'000;
+
+}  // namespace
+
 BreakerWatch::BreakerWatch(Breaker* breaker) : breaker_(breaker) {
   for (WatchedBatch& level : levels_) level.older_ = level.newer_ = &level;
 }
@@ -127,6 +143,7 @@ void BreakerWatch::Begin(WatchedBatch& batch, Priority level, int64_t now_ns) {
   WatchedBatch& end = levels_[static_cast<size_t>(level)];
   batch.level_ = level;
   batch.begun_ns_ = now_ns;
+  batch.started_.store(false, std::memory_order_relaxed);
   batch.older_ = end.older_;
   batch.newer_ = &end;
   end.older_->newer_ = &batch;
@@ -143,11 +160,14 @@ void BreakerWatch::End(WatchedBatch& batch, int64_t now_ns) {
   if (std::exchange(batch.storage_failed_, false) && batch.older_ != nullptr)
     Fail(batch, Circuit::kLog, FailureKind::kStorage, /*since_ns=*/INT64_MAX, now_ns);
   for (const Circuit circuit : kCircuits) {
-    const WatchedBatch::Ended wait = std::exchange(batch.ended_[circuit], {});
-    if (batch.older_ == nullptr || wait.since_ns == 0) {
+    const int64_t waited_ns = batch.waited_ns(circuit);
+    batch.waited_ns_[circuit].store(0, std::memory_order_relaxed);
+    if (circuit == Circuit::kLog && waited_ns != 0)
+      log_wait_ns_[static_cast<size_t>(batch.level_)] = waited_ns;
+    if (batch.older_ == nullptr || waited_ns == 0) {
       EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
-    } else if (wait.until_ns - wait.since_ns > breaker_->timeout_ns(batch.level_)) {
-      Fail(batch, circuit, FailureKind::kTimeout, wait.since_ns, now_ns);
+    } else if (waited_ns > breaker_->timeout_ns(batch.level_)) {
+      Fail(batch, circuit, FailureKind::kTimeout, batch.ended_since_ns_[circuit], now_ns);
     } else {
       ++counts_[circuit][static_cast<size_t>(batch.level_)].succeeded;
       EndProbe(batch, circuit, ProbeResult::kSucceeded, now_ns);
@@ -156,8 +176,45 @@ void BreakerWatch::End(WatchedBatch& batch, int64_t now_ns) {
   if (batch.older_ != nullptr) Unlink(batch);
 }
 
-void BreakerWatch::OnClientLeft(WatchedBatch& batch, int64_t now_ns) {
-  FailIfWaiting(batch, kPatienceNsMin, FailureKind::kAbandoned, now_ns);
+// A wait that has ended counts too. In an overloaded queue, the requests that still run are those
+// whose clients are about to leave.
+void BreakerWatch::OnClientLeft(WatchedBatch& batch, int64_t patience_ns, int64_t now_ns) {
+  if (batch.older_ == nullptr) return;
+  Circuit blamed = Circuit::kWorkers;
+  int64_t longest_ns = batch.started_.load(std::memory_order_relaxed) ? 0 : patience_ns;
+  for (const Circuit circuit : kCircuits) {
+    const int64_t since_ns = batch.since_ns_[circuit].load(std::memory_order_acquire);
+    const int64_t ns = since_ns != 0 ? now_ns - since_ns : batch.waited_ns(circuit);
+    if (ns <= longest_ns) continue;
+    blamed = circuit;
+    longest_ns = ns;
+  }
+  if (kBlameDivisor * longest_ns < patience_ns) return;
+  if (breaker_->WasLeaderlessSince(now_ns - patience_ns, now_ns))
+    return Release(batch, blamed, ProbeResult::kProvedNothing, now_ns);
+  if (blamed == Circuit::kLog &&
+      std::max(longest_ns, log_wait_ns_[static_cast<size_t>(batch.level_)]) < kSlowLogNs)
+    return Release(batch, blamed, ProbeResult::kLate, now_ns);
+  Fail(batch, blamed, FailureKind::kAbandoned, now_ns - longest_ns, now_ns);
+}
+
+void BreakerWatch::OnInputWait(WatchedBatch& batch, Priority level, int64_t waited_ns, bool left,
+                               int64_t now_ns) {
+  if (!left && waited_ns <= breaker_->timeout_ns(level)) return;
+  if (batch.older_ == nullptr) Begin(batch, level, now_ns);
+  Fail(batch, Bottleneck(level), left ? FailureKind::kAbandoned : FailureKind::kTimeout,
+       now_ns - waited_ns, now_ns);
+}
+
+// Returns the circuit at which the oldest waiting batch of the priority waits.
+Circuit BreakerWatch::Bottleneck(Priority level) const {
+  const WatchedBatch& end = levels_[static_cast<size_t>(level)];
+  for (const WatchedBatch* batch = end.newer_; batch != &end; batch = batch->newer_) {
+    for (const Circuit circuit : kCircuits) {
+      if (batch->waits(circuit)) return circuit;
+    }
+  }
+  return Circuit::kLog;
 }
 
 void BreakerWatch::Sweep(int64_t now_ns) {
@@ -170,11 +227,9 @@ void BreakerWatch::Sweep(int64_t now_ns) {
       WatchedBatch& batch = *std::exchange(next, next->newer_);
       const bool old = now_ns - batch.begun_ns_ > timeout_ns;
       if (!old && !breaker_->Refuses(level)) break;
-      FailIfWaiting(batch, timeout_ns, FailureKind::kTimeout, now_ns);
+      FailIfTimedOut(batch, timeout_ns, now_ns);
+      for (const Circuit circuit : kCircuits) SettleProbe(batch, circuit, old, now_ns);
       if (batch.waits(Circuit::kLog) || batch.waits(Circuit::kWorkers)) continue;
-      // The batch runs or is blocked, perhaps for hours. It must not keep the place of a probe.
-      for (const Circuit circuit : kCircuits)
-        EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
       if (old && batch.older_ != nullptr) Unlink(batch);
     }
     for (const Circuit circuit : kCircuits) {
@@ -188,22 +243,42 @@ void BreakerWatch::Sweep(int64_t now_ns) {
   breaker_->Tick(now_ns);
 }
 
-void BreakerWatch::FailIfWaiting(WatchedBatch& batch, int64_t wait_ns_min, FailureKind kind,
-                                 int64_t now_ns) {
+void BreakerWatch::FailIfTimedOut(WatchedBatch& batch, int64_t timeout_ns, int64_t now_ns) {
   for (const Circuit circuit : kCircuits) {
     const int64_t since_ns = batch.since_ns_[circuit].load(std::memory_order_relaxed);
-    if (batch.older_ != nullptr && since_ns != 0 && now_ns - since_ns > wait_ns_min)
-      Fail(batch, circuit, kind, since_ns, now_ns);
+    if (batch.older_ != nullptr && since_ns != 0 && now_ns - since_ns > timeout_ns)
+      Fail(batch, circuit, FailureKind::kTimeout, since_ns, now_ns);
   }
+}
+
+// A batch may run or block for hours, and must not keep the place of a probe. Its probe has
+// succeeded once the wait can no longer be blamed.
+void BreakerWatch::SettleProbe(WatchedBatch& batch, Circuit circuit, bool old, int64_t now_ns) {
+  if (batch.waits(circuit)) return;
+  const int64_t waited_ns = batch.waited_ns(circuit);
+  const bool undecided = !batch.started_.load(std::memory_order_relaxed) ||
+                         kBlameDivisor * waited_ns >= now_ns - batch.begun_ns_;
+  if (undecided && !old) return;
+  EndProbe(batch, circuit, waited_ns != 0 ? ProbeResult::kSucceeded : ProbeResult::kProvedNothing,
+           now_ns);
 }
 
 void BreakerWatch::Fail(WatchedBatch& batch, Circuit circuit, FailureKind kind, int64_t since_ns,
                         int64_t now_ns) {
-  Unlink(batch);
   if (circuit == Circuit::kLog && breaker_->WasLeaderlessSince(since_ns, now_ns))
-    return EndProbe(batch, circuit, ProbeResult::kProvedNothing, now_ns);
-  counts_[circuit][static_cast<size_t>(batch.level_)].Fail(kind);
-  EndProbe(batch, circuit, ProbeResult::kFailed, now_ns);
+    return Release(batch, circuit, ProbeResult::kProvedNothing, now_ns);
+  const bool stepped_back = batch.level_ == Priority::kNormal && batch.user_steps_back != nullptr &&
+                            batch.user_steps_back->load(std::memory_order_relaxed);
+  counts_[circuit][static_cast<size_t>(stepped_back ? Priority::kHeavy : batch.level_)].Fail(kind);
+  Release(batch, circuit, stepped_back ? ProbeResult::kProvedNothing : ProbeResult::kFailed,
+          now_ns);
+}
+
+void BreakerWatch::Release(WatchedBatch& batch, Circuit circuit, ProbeResult result,
+                           int64_t now_ns) {
+  Unlink(batch);
+  for (const Circuit each : kCircuits)
+    EndProbe(batch, each, each == circuit ? result : ProbeResult::kProvedNothing, now_ns);
 }
 
 void BreakerWatch::EndProbe(WatchedBatch& batch, Circuit circuit, ProbeResult result,
@@ -238,12 +313,12 @@ config::Rows BreakerRows(BreakerSettings& o) {
           "Milliseconds that an open breaker refuses requests before it lets some through as "
           "probes."),
       Int("runtime.breaker.probe-count", &o.circuit.probe_count, kFromField, 1, 100000, kMutable,
-          "Number of probes. If all succeed, the breaker closes; if one fails, it opens again."),
+          "Number of requests that a half-open breaker lets wait at first. The number then grows "
+          "with each success, and shrinks with each failure."),
       Int("runtime.breaker.timeout-high-ms", &o.timeout_ms[kHigh], kFromField, 1, kIntMax, kMutable,
           "Count a high-priority request as failed after it has waited this many milliseconds for "
           "the log or for a worker. It still runs, and its client gets the reply. A request also "
-          "counts "
-          "as failed if its client closes the connection after waiting 250 ms."),
+          "counts as failed if its client gives up and closes the connection."),
       Int("runtime.breaker.timeout-normal-ms", &o.timeout_ms[kNormal], kFromField, 1, kIntMax,
           kMutable, "Like timeout-high-ms, for normal priority."),
       Int("runtime.breaker.timeout-low-ms", &o.timeout_ms[kLow], kFromField, 1, kIntMax, kMutable,

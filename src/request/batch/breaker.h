@@ -7,6 +7,7 @@
 // Each net loop has a BreakerWatch that reports the waits of that loop's batches.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <atomic>
 #include <cstddef>
@@ -39,8 +40,9 @@ struct ByCircuit {
 
 struct BreakerSettings {
   scheduler::BreakerOptions circuit;
-  // The longest wait that is no failure, by priority. The critical priority has no limit.
-  std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 10'000};
+  // The longest wait that is no failure, by priority. The critical priority has no limit, and
+  // Heavy has that of Normal.
+  std::array<int64_t, scheduler::kPriorityCount> timeout_ms = {0, 30'000, 20'000, 0, 10'000};
 };
 
 config::Rows BreakerRows(BreakerSettings& o);
@@ -73,13 +75,17 @@ class WatchedBatch {
     since_ns_[circuit].store(now_ns, std::memory_order_relaxed);
   }
   bool waits(Circuit circuit) const {
-    return since_ns_[circuit].load(std::memory_order_relaxed) != 0;
+    return since_ns_[circuit].load(std::memory_order_acquire) != 0;
   }
   // Requires waits(circuit).
   void EndWait(Circuit circuit, int64_t now_ns) {
-    ended_[circuit] = {since_ns_[circuit].load(std::memory_order_relaxed), now_ns};
-    since_ns_[circuit].store(0, std::memory_order_relaxed);
+    const int64_t since_ns = since_ns_[circuit].load(std::memory_order_relaxed);
+    ended_since_ns_[circuit] = since_ns;
+    waited_ns_[circuit].store(std::max<int64_t>(1, now_ns - since_ns), std::memory_order_relaxed);
+    since_ns_[circuit].store(0, std::memory_order_release);
   }
+  // Notes that the pass has got a thread, which may be that of its loop.
+  void NoteStarted() { started_.store(true, std::memory_order_relaxed); }
   // Ends the wait for the log without a result, or with a failure of the disk.
   void CancelLogWait(bool by_storage) {
     since_ns_[Circuit::kLog].store(0, std::memory_order_relaxed);
@@ -87,19 +93,20 @@ class WatchedBatch {
   }
   // Returns the duration of the wait that has ended last, or 0.
   int64_t waited_ns(Circuit circuit) const {
-    return ended_[circuit].until_ns - ended_[circuit].since_ns;
+    return waited_ns_[circuit].load(std::memory_order_relaxed);
   }
+  // Null, or the flag that says whether the batch's user has stepped back. A Normal batch then
+  // fails at Heavy, although it has waited at Normal. Only the session's loop uses this.
+  const std::atomic<bool>* user_steps_back = nullptr;
 
  private:
   friend class Breaker;
   friend class BreakerWatch;
-  struct Ended {
-    int64_t since_ns = 0;
-    int64_t until_ns = 0;
-  };
 
   ByCircuit<std::atomic<int64_t>> since_ns_;  // 0 while the batch does not wait.
-  ByCircuit<Ended> ended_;
+  ByCircuit<std::atomic<int64_t>> waited_ns_;
+  ByCircuit<int64_t> ended_since_ns_;
+  std::atomic<bool> started_{false};
   ByCircuit<std::atomic<uint64_t>> probe_;  // Not 0 if a half-open circuit let the batch through.
   bool storage_failed_ = false;
   // Only the session's loop uses the rest.
@@ -128,6 +135,7 @@ class Breaker {
   Breaker(const BreakerSettings& settings, Log log);
 
   bool all_closed() const { return not_closed_.load(std::memory_order_relaxed) == 0; }
+  scheduler::PrioritySet not_closed() const { return not_closed_.load(std::memory_order_relaxed); }
   // Returns true if a circuit of the priority is open or half open.
   bool Refuses(scheduler::Priority level) const {
     return (not_closed_.load(std::memory_order_relaxed) & SetOf(level)) != 0;
@@ -139,6 +147,8 @@ class Breaker {
   // Counts a refused request, and returns its error, which says that the client may repeat it.
   std::string Refuse(Circuit circuit, scheduler::Priority level);
 
+  // Calls CircuitBreaker::Forgive for all circuits.
+  void Forgive(scheduler::Priority level, int64_t now_ns) KIWI_EXCLUDES(mu_);
   void SetSettings(const BreakerSettings& settings, int64_t now_ns) KIWI_EXCLUDES(mu_);
   BreakerStatus Status(int64_t now_ns) const KIWI_EXCLUDES(mu_);
 
@@ -178,9 +188,6 @@ class Breaker {
 // Only the loop's thread may use this class. All times are monotonic.
 class BreakerWatch {
  public:
-  // A client that closes its connection sooner has not given up because of the wait.
-  static constexpr int64_t kPatienceNsMin = 250'000'000;
-
   explicit BreakerWatch(Breaker* breaker);  // `breaker` must outlive this object.
   BreakerWatch(const BreakerWatch&) = delete;
   BreakerWatch& operator=(const BreakerWatch&) = delete;
@@ -189,7 +196,14 @@ class BreakerWatch {
   void Begin(WatchedBatch& batch, scheduler::Priority level, int64_t now_ns);
   // Counts the waits of the pass, if it was watched. Call this after every pass.
   void End(WatchedBatch& batch, int64_t now_ns);
-  void OnClientLeft(WatchedBatch& batch, int64_t now_ns);
+  // Counts a client that has given up after `patience_ns`, if a wait of its pass is to blame. A
+  // wait for the loop's turn counts as one for a worker.
+  void OnClientLeft(WatchedBatch& batch, int64_t patience_ns, int64_t now_ns);
+  // Judges the time for which a request has waited in its socket for memory. It fails if that is
+  // beyond the timeout, or if its client has `left`. The failure goes to the circuit at
+  // which the requests ahead of it wait, and replaces the result of the pass, if one is watched.
+  void OnInputWait(WatchedBatch& batch, scheduler::Priority level, int64_t waited_ns, bool left,
+                   int64_t now_ns);
   // Counts the waits that have timed out, and reports all counts to the breaker. Call this ten
   // times a second.
   void Sweep(int64_t now_ns);
@@ -197,17 +211,22 @@ class BreakerWatch {
  private:
   using ProbeResult = scheduler::CircuitBreaker::ProbeResult;
 
-  void FailIfWaiting(WatchedBatch& batch, int64_t wait_ns_min, scheduler::FailureKind kind,
-                     int64_t now_ns);
+  void FailIfTimedOut(WatchedBatch& batch, int64_t timeout_ns, int64_t now_ns);
+  void SettleProbe(WatchedBatch& batch, Circuit circuit, bool old, int64_t now_ns);
+  // Stops watching the pass. `result` is that of its probe of `circuit`.
+  void Release(WatchedBatch& batch, Circuit circuit, ProbeResult result, int64_t now_ns);
   void Fail(WatchedBatch& batch, Circuit circuit, scheduler::FailureKind kind, int64_t since_ns,
             int64_t now_ns);
   void EndProbe(WatchedBatch& batch, Circuit circuit, ProbeResult result, int64_t now_ns);
   static void Unlink(WatchedBatch& batch);
+  Circuit Bottleneck(scheduler::Priority level) const;
 
   Breaker* const breaker_;
   // One circular list of watched batches per priority level. Each element here is a list's
   // sentinel, whose `newer_` points to the oldest batch.
   std::array<WatchedBatch, scheduler::kPriorityCount> levels_;
+  // The duration of each level's last wait for the log.
+  std::array<int64_t, scheduler::kPriorityCount> log_wait_ns_ = {};
   // Counts that Sweep has not reported yet.
   ByCircuit<std::array<scheduler::BreakerCounts, scheduler::kPriorityCount>> counts_;
 };

@@ -102,8 +102,9 @@ struct Backpressure {
   Pauses unread;  // A client left too many replies unread.
   std::array<std::atomic<uint64_t>, scheduler::kPriorityCount> full_by_priority{};
   std::atomic<size_t> waiting_requests{0};  // Requests that were queued beyond the capacity.
-  // Bytes of input buffered for clients that are paused until they read their replies.
-  std::atomic<size_t> read_ahead{0};
+  // The clients that hold more than kUnreservedClientBytes, and the sum of what they hold.
+  std::atomic<size_t> holders{0};
+  std::atomic<size_t> held_bytes{0};
   // Latency sums from net loops that have exited. A running loop keeps its sums in its LoopState.
   LatencySum delayed;  // Batches that were queued beyond the capacity.
   LatencySum others;
@@ -153,6 +154,8 @@ class LoopState {
     virtual uint64_t id() const = 0;
     // Called on a paused session when CLIENT PAUSE ends, so that it submits its batch again.
     virtual void Resubmit() = 0;
+    // Called when the session's large request may be read (memory_queue.h).
+    virtual void OnMemoryTurn() = 0;
     // Called once a second.
     virtual void Tick(int64_t now_ms) = 0;
     // Closes the connection, for CLIENT KILL or shutdown.
@@ -178,6 +181,7 @@ class LoopState {
   void Remove(const Member& session);
   // Closes the session if it belongs to this loop.
   void CloseSession(uint64_t id, std::string_view reason);
+  void OnMemoryTurn(uint64_t id);  // Does nothing if the session has left this loop.
   void Tick(int64_t now_ms);
 
   // Queues a session that CLIENT PAUSE has paused. It stays queued until ResubmitWaiting or
@@ -257,7 +261,7 @@ class Dispatcher {
   scheduler::Priority sliced_from(int64_t now_ns) const {
     return now_ns < slices_normal_until_ns_.load(std::memory_order_relaxed)
                ? scheduler::Priority::kNormal
-               : scheduler::Priority::kLow;
+               : scheduler::Priority::kHeavy;
   }
   // Sets a cheap callback for each submitted batch. Call before the loops start.
   void SetOnSubmit(std::function<void()> on_submit) { on_submit_ = std::move(on_submit); }

@@ -3,7 +3,9 @@
 #include <algorithm>
 
 #include "base/clock.h"
+#include "base/log.h"
 #include "clients/pubsub/pubsub.h"
+#include "request/batch/stats.h"
 
 namespace kiwi::request {
 
@@ -12,6 +14,25 @@ namespace {
 size_t OwnReplyBytesMax(const SessionServices& services) {
   const size_t hard = services.settings->output_limit().hard_bytes;
   return hard != 0 ? hard : SIZE_MAX;
+}
+
+// The reserve of maxclients is for the users who can end a leak of connections.
+bool MayKillClients(const acl::AclUser& user) {
+  static constexpr std::string_view kCall[] = {"client", "kill", "user", "default"};
+  return user.permissions.unrestricted() ||
+         !user.permissions.Check(*commands::CommandTable::Get().Find(kCall), kCall, /*db=*/0);
+}
+
+// The client's error cannot name the limit, so the server's log does.
+void LogRefusedLogin(const acl::AclUser& user, connection::ConnectionLimits::Refusal refusal) {
+  static LogLimiter limiter(10'000);
+  if (!limiter.Due()) return;
+  if (refusal == connection::ConnectionLimits::Refusal::kUserLimit) {
+    KIWI_LOG(kWarn, "refused a client, its user has reached its ACL rule user={} maxclients={}",
+             user.name, user.rules.max_clients);
+  } else {
+    KIWI_LOG(kWarn, "refused a client, this node has reached maxclients user={}", user.name);
+  }
 }
 
 }  // namespace
@@ -24,6 +45,7 @@ Login::Login(const SessionServices* services, connection::ClientRecord* record)
 }
 
 void Login::Reset() {
+  GiveUpPlace();
   provisional_ = !services_.users_are_current();
   record_.SetFlag(connection::ClientRecord::kUnconfirmedAccess, false);
   method_ = acl::LoginMethod::kNone;
@@ -32,6 +54,27 @@ void Login::Reset() {
   acl::AclUserRef user = services_.users->Default();
   authenticated_ = user->open();
   SetUser(std::move(user), as_of);
+}
+
+bool Login::Admit(const acl::AclUser& user, Purpose purpose) {
+  const auto verdict =
+      services_.clients->limits().Admit(record_.id, {.user = user.name,
+                                                     .user_max = user.rules.max_clients,
+                                                     .administrator = MayKillClients(user),
+                                                     .purpose = purpose});
+  if (verdict.refusal != connection::ConnectionLimits::Refusal::kNone) {
+    LogRefusedLogin(user, verdict.refusal);
+    return false;
+  }
+  services_.clients->CloseDisplaced(verdict.displaced);
+  place_ = verdict.place;
+  UpdateUnrestricted();
+  return true;
+}
+
+void Login::GiveUpPlace() {
+  if (std::exchange(place_, Place::kWaiting) != Place::kWaiting)
+    services_.clients->limits().LogOut(record_.id);
 }
 
 void Login::Confirm() {
@@ -56,6 +99,7 @@ void Login::ByCertificate(acl::AclUserRef user) {
   authenticated_ = provisional_ = true;
   method_ = acl::LoginMethod::kCertificate;
   SetUser(std::move(user), user_as_of_);
+  (void)Admit(*user_, Purpose::kHandshake);  // A refusal is repeated as the first reply.
 }
 
 void Login::ByPassword(acl::AclUserRef user, std::string_view password, bool in_exec) {
@@ -72,9 +116,19 @@ void Login::SetUser(acl::AclUserRef user, uint64_t as_of) {
   if (user_ == nullptr || user_->name != user->name) record_.SetUser(user->name);
   user_ = std::move(user);
   user_as_of_ = as_of;
-  unrestricted_as_of_ =
-      !provisional_ && authenticated() && user_->permissions.unrestricted() ? as_of : 0;
+  if (!authenticated()) GiveUpPlace();
+  UpdateUnrestricted();
   priority_table_ = connection::ClientSettings::PriorityTableOf(user_->rules.priority);
+  if (!authenticated()) {
+    account_ = nullptr;
+  } else if (account_ == nullptr || account_->name != user_->name || account_->deleted) {
+    account_ = services_.accounts->Of(user_->name);
+  }
+}
+
+void Login::UpdateUnrestricted() {
+  const bool settled = !provisional_ && authenticated() && place_ == Place::kOrdinary;
+  unrestricted_as_of_ = settled && user_->permissions.unrestricted() ? user_as_of_ : 0;
 }
 
 bool Login::Refresh() {
@@ -122,6 +176,14 @@ SessionState::SessionState(const SessionServices& services,
       subscriptions_(&services.pubsub->channels(), services.monitors, &pushes, record.get()),
       tracking_(services.tracking, &pushes, &record),
       replica_(services.feed, &pushes, record.get()) {}
+
+bool SessionState::AdmitOrClose(const acl::AclUser& user, Login::Purpose purpose) {
+  if (login.Admit(user, purpose)) return true;
+  services_.stats->Local().Add(Counter::kConnectionsRejected);
+  services_.accounts->CountRefusal(user.name);
+  CloseAfterReply();
+  return false;
+}
 
 bool SessionState::DropsReply() {
   if (reply_off_) return true;

@@ -30,6 +30,7 @@
 #include "engine/transaction.h"
 #include "net/loop.h"
 #include "net/resp/reply_writer.h"
+#include "request/batch/user_accounts.h"
 
 namespace kiwi::net {
 class LoopPool;
@@ -52,6 +53,7 @@ struct SessionServices {
   const acl::AclUsers* users = nullptr;
   acl::AuditLog* audit = nullptr;
   LoginThrottle* logins = nullptr;
+  connection::ClientRegistry* clients = nullptr;
   std::function<bool()> users_are_current;  // Authorizer::UsersAreCurrent
   pubsub::Pubsub* pubsub = nullptr;
   pubsub::Monitors* monitors = nullptr;
@@ -60,6 +62,7 @@ struct SessionServices {
   net::LoopPool* loops = nullptr;
   Stats* stats = nullptr;
   StageStats* stages = nullptr;
+  UserAccounts* accounts = nullptr;
   // Called on a session's loop when its connection has closed.
   std::function<void(const SessionState&, const Status& reason)> on_closed;
 };
@@ -68,13 +71,16 @@ struct SessionServices {
 // logins.
 class Login {
  public:
+  using Place = connection::ConnectionLimits::Place;
+  using Purpose = connection::ConnectionLimits::Purpose;
+
   // Starts as the default user. The arguments must outlive this object.
   Login(const SessionServices* services, connection::ClientRecord* record);
 
   const acl::AclUser& user() const { return *user_; }
   bool authenticated() const { return authenticated_ || user_->open(); }
   // Returns true if the ACL user has all permissions, and no ACL user has changed since that was
-  // checked. The caller can then skip all other ACL checks.
+  // checked, and the connection has an ordinary place. The caller can then skip all other checks.
   bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
   // Returns true if no ACL user has changed since the last Refresh.
   bool is_current() const { return user_as_of_ == services_.users->version(); }
@@ -82,6 +88,16 @@ class Login {
   bool provisional() const { return provisional_; }
   // Returns the index of the user's priority table; see ClientSettings::PriorityTableOf.
   size_t priority_table() const { return priority_table_; }
+  const UserAccountRef& account() const { return account_; }  // Null unless authenticated.
+  void CountRefusal() const {
+    if (account_ != nullptr) account_->CountRefusal();
+  }
+  // Returns Heavy instead of Normal if the user has stepped back.
+  scheduler::Priority LevelOf(scheduler::Priority priority) const {
+    const bool steps_back = priority == scheduler::Priority::kNormal && account_ != nullptr &&
+                            account_->steps_back.load(std::memory_order_relaxed);
+    return steps_back ? scheduler::Priority::kHeavy : priority;
+  }
   // Returns the client and user to which the audit log attributes the current command. The string
   // views in the result stay valid until the user changes.
   acl::AuditClient Audited() const;
@@ -92,6 +108,11 @@ class Login {
   // Ends the provisional state. Call this once the node has applied all ACL changes acknowledged
   // before the login.
   void Confirm();
+
+  Place place() const { return place_; }
+  // Counts the connection for `user`, who is its user or about to become it. Returns false if a
+  // limit on connections forbids that.
+  bool Admit(const acl::AclUser& user, Purpose purpose);
 
   // Logs in as `user`, whose password the caller has checked. If `in_exec` is set, Audited() keeps
   // returning the previous user until EndExec is called.
@@ -111,15 +132,19 @@ class Login {
  private:
   bool IsAcceptedBy(const acl::AclUser& current) const;
   void SetUser(acl::AclUserRef user, uint64_t as_of);
+  void GiveUpPlace();
+  void UpdateUnrestricted();
 
   const SessionServices& services_;
   connection::ClientRecord& record_;
   acl::AclUserRef user_;
+  UserAccountRef account_;
   // The ACL user that sent the running EXEC. Set only if an AUTH inside that transaction succeeded.
   acl::AclUserRef exec_user_;
   uint64_t user_as_of_ = 0;          // AclUsers::version() when user_ was looked up.
   uint64_t unrestricted_as_of_ = 0;  // Equals user_as_of_, or 0 if the user is restricted.
   size_t priority_table_ = 0;
+  Place place_ = Place::kWaiting;
   bool authenticated_ = false;
   bool provisional_ = true;
   bool revocation_audited_ = false;
@@ -163,6 +188,7 @@ class SessionState final : public commands::SessionView {
   // Returns true if CLIENT REPLY suppresses the reply to the current request. Call this once per
   // request, because it counts the requests that SKIP suppresses.
   bool DropsReply();
+  void DropAllReplies() { reply_off_ = true; }
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
   // Checks the total size of the replies to one EXEC or one applied pass, which are produced all at
   // once without waiting for the client to read. Returns false if they exceed a limit, or do not
@@ -173,6 +199,8 @@ class SessionState final : public commands::SessionView {
   ClientLimit exceeded_limit() const { return exceeded_limit_; }
 
   // --- requests ---
+  // Calls Login::Admit. After a refusal, closes the connection once the reply has been sent.
+  bool AdmitOrClose(const acl::AclUser& user, Login::Purpose purpose);
   // Reserves memory for keeping `args` as a queued command, as watches or as subscriptions. Returns
   // false if the account has no room.
   bool ReserveFor(const commands::Command& command, commands::Args args);
@@ -182,9 +210,10 @@ class SessionState final : public commands::SessionView {
   }
   // Returns the priority of a request. `command` is null for an unknown command.
   scheduler::Priority PriorityOf(const commands::Command* command) const {
-    return chosen_priority_ || command == nullptr
-               ? priority()
-               : services_.settings->DefaultPriority(*command, login.priority_table());
+    return login.LevelOf(
+        chosen_priority_ || command == nullptr
+            ? priority()
+            : services_.settings->DefaultPriority(*command, login.priority_table()));
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
   const TraceId& trace_id() const { return trace_; }  // Null if tracing is off.
@@ -228,11 +257,15 @@ class SessionState final : public commands::SessionView {
   bool ThrottleLogin(std::string_view name, bool right) override {
     return login.Throttle(name, right);
   }
+  bool AdmitAs(const acl::AclUser& user) override {
+    return AdmitOrClose(user, Login::Purpose::kHandshake);
+  }
   void LogIn(acl::AclUserRef user, std::string_view password) override {
     login.ByPassword(std::move(user), password, multi.executing);
   }
   void SetReplyMode(commands::ReplyMode mode) override;
-  // Returns the priority in effect, given the user as of the last Login::Refresh. Takes no lock.
+  // Returns the priority in effect, given the user as of the last Login::Refresh. It is never
+  // Heavy, so that a client can choose it again. Takes no lock.
   scheduler::Priority priority() const override {
     return services_.settings->ConnectionPriority(chosen_priority_, login.priority_table());
   }

@@ -360,8 +360,7 @@ StageStats::Reads StageStats::SumReads() const {
 
 namespace {
 
-constexpr scheduler::Priority kClientPriorities[] = {
-    scheduler::Priority::kHigh, scheduler::Priority::kNormal, scheduler::Priority::kLow};
+using scheduler::kClientPriorities;
 
 const std::string& NameOfCommand(int id) {
   return commands::CommandTable::Get().ById(id).full_name;

@@ -167,6 +167,7 @@ Step Admission::AtOpenCircuit(Batch& batch, Circuit circuit) const {
       return batch.AwaitAfterReplies([&runtime] { return Event{{}, runtime.After(kHoldPause)}; });
     batch.session().CloseAfterReply();
   }
+  batch.session().login.CountRefusal();
   return batch.Reject(breaker_->Refuse(circuit, batch.priority()));
 }
 

@@ -18,6 +18,15 @@ namespace kiwi::request {
 using acl::AuditCall;
 using acl::AuditResult;
 
+namespace {
+
+void CountIfRefusal(const SessionState& session, std::string_view error) {
+  const std::string_view code = resp::ErrorCode(error);
+  if (code == "OOM" || code == "NOPERM") session.login.CountRefusal();
+}
+
+}  // namespace
+
 // --- the audit log ---
 
 void CallAuditor::Add(const SessionState& session, std::optional<AuditCall> described, int db,
@@ -210,6 +219,7 @@ CommandRecorder::~CommandRecorder() {
 
 void CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
   if (!request.is_exec()) return RejectVerbatim(batch, request, error);
+  CountIfRefusal(batch.session(), error);
   Show(batch, Call::Of(batch, request));  // MONITOR has shown the MULTI, so show the EXEC too.
   AuditRejected(batch, request, error);
   error = resp::WithoutErrPrefix(error);
@@ -218,6 +228,7 @@ void CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
 }
 
 void CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
+  CountIfRefusal(batch.session(), error);
   AuditRejected(batch, request, error);
   AnswerRejected(batch, request, error);
 }
@@ -252,6 +263,7 @@ void CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string
 void CommandRecorder::NoteSkipped(const SessionState& session, const Call& call,
                                   std::string_view error) {
   counters().RecordError(error);
+  CountIfRefusal(session, error);
   if (auditor_.enabled()) auditor_.OnRefused(session, call, error);
 }
 
@@ -359,7 +371,8 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
   }
 }
 
-void CommandRecorder::NoteReplayed(commands::Args args, int64_t elapsed_ns) const {
+void CommandRecorder::NoteReplayed(commands::Args args, std::string_view user,
+                                   int64_t elapsed_ns) const {
   // A threshold of 0 serves to trace this node's clients, not to find slow writes.
   const int64_t slow_ns = slow_ns_.load(std::memory_order_relaxed);
   if (slow_ns == 0 || elapsed_ns < slow_ns) return;
@@ -372,7 +385,7 @@ void CommandRecorder::NoteReplayed(commands::Args args, int64_t elapsed_ns) cons
   }
   const commands::Command* const command = commands::CommandTable::Get().Find(shown);
   if (command != nullptr && !command->Is(commands::kInternal))
-    on_slow_(*command, nullptr, shown, {.elapsed_ns = elapsed_ns});
+    on_slow_(*command, nullptr, user, shown, {.elapsed_ns = elapsed_ns});
 }
 
 // Passes slow or large calls to on_slow_. The commands that a script called are reported before the
@@ -381,7 +394,8 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
     for (const SlowCall& slow : script_->slow_calls) {
       const std::vector<std::string_view> args(slow.args.begin(), slow.args.end());
-      recorder_->on_slow_(*slow.command, &batch_.session(), args, slow.size);
+      recorder_->on_slow_(*slow.command, &batch_.session(), batch_.session().user().name, args,
+                          slow.size);
     }
   }
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
@@ -396,7 +410,8 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   size.request_bytes = RequestBytes(call_.args);
   if (observer != nullptr) observer->OnCall(batch_.session(), call_, size);
   if (recorder_->ReachesThreshold(size)) {
-    recorder_->on_slow_(call_.command, &batch_.session(), call_.args, size);
+    recorder_->on_slow_(call_.command, &batch_.session(), batch_.session().user().name, call_.args,
+                        size);
   }
   if (counts_slots) CountForSlot(size);
 }
@@ -429,12 +444,14 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   StatsBlock& block = recorder_->counters();
   recorder_->stats_->costs().Learn(command, call_.args, elapsed_ns, block.calls(command.id));
   block.Record(command.id, elapsed_ns);
+  batch_.outcome.processor_ns += elapsed_ns;
   block.Add(Counter::kCommandsProcessed);
   connection::ClientRecord::Count(session.record->commands_run,
                                   1 + (script_ != nullptr ? script_->commands : 0));
   const std::string_view error = resp::ErrorOf(std::string_view(replies_).substr(begin_));
   if (!error.empty()) {
     block.RecordFailed(command.id);
+    CountIfRefusal(session, error);
     const bool counted = script_ != nullptr && !script_->last_error.empty() &&
                          error.starts_with(script_->last_error);
     if (!counted) block.RecordError(error);

@@ -160,7 +160,10 @@ std::optional<std::vector<ShardReply>> ShardedSearch::Collect(commands::Context&
   if (call == nullptr || replaced) {
     request.index = index->name();
     request.definition = index->checksum();
-    request.priority = ctx.detached->priority;
+    // Version 0.13 refuses a request with Heavy's number.
+    const scheduler::Priority priority = ctx.detached->priority;
+    request.priority =
+        priority == scheduler::Priority::kHeavy ? scheduler::Priority::kLow : priority;
     call = std::make_shared<Call>(std::move(request), ctx.detached->since_ns / kNsPerMs);
     call->index = index;
     call->abandoned = ctx.detached->abandoned;
