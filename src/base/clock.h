@@ -1,6 +1,7 @@
 // Sources of time. Code outside base reads the time only through these.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 
 namespace kiwi {
@@ -60,22 +61,41 @@ class Ticks {
   static const Rate rate_;
 };
 
+// Marks its lifetime as time in which the thread waits, or works for somebody else. Scopes may
+// nest.
+class UntimedWait {
+ public:
+  UntimedWait() = default;
+  ~UntimedWait() { total_ticks_ = total_before_ + std::max(Ticks::Now(), begin_) - begin_; }
+  UntimedWait(const UntimedWait&) = delete;
+  UntimedWait& operator=(const UntimedWait&) = delete;
+
+ private:
+  friend class LapTimer;
+  static inline constinit thread_local uint64_t total_ticks_ = 0;
+  const uint64_t total_before_ = total_ticks_;
+  const uint64_t begin_ = Ticks::Now();
+};
+
 // Times a series of consecutive operations with only one clock read each, by using the end time of
-// one as the start time of the next.
+// one as the start time of the next. Time within a UntimedWait does not count. A thread that takes
+// a timer over from another must restart it.
 class LapTimer {
  public:
-  LapTimer() : last_(Ticks::Now()) {}
-  uint64_t Restart() { return last_ = Ticks::Now(); }
+  LapTimer() { Restart(); }
+  uint64_t Restart() {
+    waited_ = UntimedWait::total_ticks_;
+    return last_ = Ticks::Now();
+  }
   // Returns the time since the previous lap, or since construction.
   uint64_t LapNs() {
-    const uint64_t now = Ticks::Now();
-    const uint64_t ns = Ticks::ToNs(last_, now);
-    last_ = now;
-    return ns;
+    const uint64_t start = last_ + (UntimedWait::total_ticks_ - waited_);
+    return Ticks::ToNs(start, Restart());
   }
 
  private:
-  uint64_t last_;
+  uint64_t last_ = 0;
+  uint64_t waited_ = 0;
 };
 
 }  // namespace kiwi

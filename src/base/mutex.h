@@ -93,6 +93,7 @@ class KIWI_CAPABILITY("shared_mutex") SharedMutex {
     const uint32_t before = state_.fetch_sub(1, std::memory_order_release);
     if ((before & kSleepers) != 0 && (before & kReaders) == 1) WakeSleepers();
   }
+  bool writer_waits() const { return (state_.load(std::memory_order_relaxed) & kWriterWaits) != 0; }
 
  private:
   static constexpr uint32_t kWriter = 1u << 31;

@@ -6,8 +6,22 @@
 
 #include "base/hash.h"
 #include "base/thresholds.h"
+#include "commands/scripting/script_call.h"
+#include "engine/bans.h"
+#include "engine/once.h"
 
 namespace kiwi::engine {
+
+keyspace::StripeSet FirstStripes(const commands::Command& command, commands::Args args,
+                                 keyspace::StripeSet stripes) {
+  if (!stripes.all()) return stripes;
+  if (command.Is(commands::kScript)) return commands::NamedStripes(args);
+  const commands::Args inner = commands::InnerArgs(args);
+  if (args[0] != commands::kLoggedOnce || inner[0] != commands::kLoggedScript) return stripes;
+  keyspace::StripeSet first = commands::NamedStripes(inner);
+  first.AddKey(args[1]);  // The receipt.
+  return first;
+}
 
 bool AppendKeySlots(const commands::Command& command, commands::Args args,
                     std::vector<uint16_t>* slots) {

@@ -73,6 +73,11 @@ inline keyspace::StripeSet StripesOrAll(const commands::Command& command, comman
   return stripes.empty() ? keyspace::StripeSet::All() : stripes;
 }
 
+// Returns the part of the call's `stripes` that the applier locks before the call begins. That is
+// all of them, except for a script, which starts with its declared keys (keyspace/growing_lock.h).
+keyspace::StripeSet FirstStripes(const commands::Command& command, commands::Args args,
+                                 keyspace::StripeSet stripes);
+
 // Returns true for commands on the keyspace. The workers' circuit refuses only these.
 inline bool IsOnKeyspace(const commands::Command& command) {
   return command.Is(commands::kWrite | commands::kReadOnly) ||

@@ -61,6 +61,7 @@ RunningAt::RunningAt(Priority level) : before_(t_level) { t_level = level; }
 RunningAt::~RunningAt() { t_level = before_; }
 
 void RunMoreUrgent(scheduler::PriorityChannel& channel) {
+  const UntimedWait waiting;
   if (t_level != Priority::kCritical)
     channel.Yield(static_cast<Priority>(static_cast<int>(t_level) - 1));
 }

@@ -8,6 +8,8 @@
 #include "base/numbers.h"
 #include "base/random.h"
 #include "base/thresholds.h"
+#include "commands/core/handler_call.h"
+#include "commands/scripting/script_call.h"
 #include "engine/command_kind.h"
 #include "engine/loop_role.h"
 
@@ -77,10 +79,7 @@ void QueuedCommands::Count(const Queued& queued) {
   has_write_ = has_write_ || queued.is_write();
   has_data_write_ = has_data_write_ || IsDataWrite(*queued.command);
   has_deny_oom_ = has_deny_oom_ || queued.command->Is(commands::kDenyOom);
-  stripes_.Merge(CommandTable::Stripes(*queued.command, queued.args));
-  // Lock all stripes for server commands such as INFO and DEBUG DIGEST, which may read any key.
-  if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast))
-    stripes_.AddAll();
+  stripes_.Merge(commands::StripesInUnit(*queued.command, queued.args));
 }
 
 void QueuedCommands::Refuse(size_t index, std::string error) {
@@ -123,6 +122,19 @@ keyspace::StripeSet Transaction::Stripes() const {
   keyspace::StripeSet stripes = queue.Stripes();
   for (const keyspace::KeyWatch& watch : watches) stripes.AddKey(watch.key());
   return stripes;
+}
+
+keyspace::StripeSet Transaction::FirstStripes() const {
+  if (!queue.Stripes().all()) return Stripes();
+  keyspace::StripeSet first;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    if (!queued.refusal.empty()) continue;
+    first.Merge(queued.command->Is(commands::kScript)
+                    ? commands::NamedStripes(queued.args)
+                    : commands::StripesInUnit(*queued.command, queued.args));
+  }
+  for (const keyspace::KeyWatch& watch : watches) first.AddKey(watch.key());
+  return first;
 }
 
 void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
@@ -172,6 +184,11 @@ void MultiState::End() {
 Transaction MultiState::Take() {
   open = refused = false;
   return std::exchange<Transaction>(*this, {});
+}
+
+void MultiState::Reopen(Transaction taken) {
+  static_cast<Transaction&>(*this) = std::move(taken);
+  open = true;
 }
 
 uint64_t CommandSeed(uint64_t seed, uint64_t ordinal) {

@@ -138,6 +138,8 @@ struct Transaction {
   // Requires QueuedCommands::ResolveDatabases. The calling thread must not hold any stripe lock.
   bool IsShort(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   keyspace::StripeSet Stripes() const;
+  // Returns the part of Stripes() that the applier locks at the start (engine::FirstStripes).
+  keyspace::StripeSet FirstStripes() const;
   // Reports to `access.due` any expired keys that are watched or that the queued reads will access.
   // The caller must hold the locks of all stripes in Stripes().
   void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
@@ -163,6 +165,8 @@ struct MultiState : Transaction {
   void End();
   // Ends the transaction, and returns its queue and watches.
   Transaction Take();
+  // Undoes Take.
+  void Reopen(Transaction taken);
 };
 
 // Returns the random seed for write number `ordinal` of an entry or transaction. It is the same on

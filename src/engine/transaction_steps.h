@@ -17,6 +17,7 @@
 #include "engine/thread_state.h"
 #include "engine/transaction.h"
 #include "keyspace/defrag_cursor.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/tier/tier.h"
 #include "raft/node/entry_codec.h"
@@ -47,7 +48,7 @@ TransactionVerdict CheckTransaction(keyspace::Keyspace& keyspace,
                                     std::span<const TransactionStep> steps);
 
 // Runs a transaction that has passed CheckTransaction. `seed` is the seed of its log record.
-// `exclusive` has stripes that the caller holds exclusively.
+// `exclusive` has stripes that the caller holds exclusively, unless it has a GrowingLock.
 //
 // Calls `visit(index, run_write)` for each step in order. If the step has a write, `visit` must
 // call `run_write(reply, deferred, client_id)` exactly once. `visit` returns false to skip the
@@ -57,6 +58,7 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
                     uint64_t seed, keyspace::StripeSet exclusive,
                     std::span<const TransactionStep> steps, const Visit& visit) {
   commands::Budget budget(keyspace);
+  budget.LimitWork(access.user_limit.work);
   uint64_t ordinal = 0;  // The step's position in the log record.
   for (size_t i = 0; i < steps.size(); ++i) {
     const TransactionStep& step = steps[i];
@@ -77,8 +79,9 @@ void RunTransaction(keyspace::Keyspace& keyspace, const keyspace::AccessContext&
     // Nobody else can spill or defragment the locked stripes. A net loop must not wait, and runs
     // only short transactions without cold keys.
     if (step.write != nullptr && CurrentLoop() == nullptr) {
-      if (keyspace::Tier::Get() != nullptr) (void)keyspace.spiller().Relieve(0, exclusive);
-      keyspace::InlineDefrag::Of(keyspace).AfterWrite(exclusive);
+      const keyspace::StripeSet held = keyspace::GrowingLock::HeldOr(exclusive);
+      if (keyspace::Tier::Get() != nullptr) (void)keyspace.spiller().Relieve(0, held);
+      keyspace::InlineDefrag::Of(keyspace).AfterWrite(held);
     }
   }
   if (budget.work_left() < 0 && commands::CountsAllRunaways(access))

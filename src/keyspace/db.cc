@@ -10,6 +10,7 @@
 #include "keyspace/declared_keys.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/edit.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/impl.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/old_rules.h"
@@ -46,9 +47,15 @@ const Object* Db::FindStored(std::string_view key) const {
   KIWI_DCHECK(DeclaredKeys::Allow(key), "a command touches a key that it has not declared");
   Keyspace::Impl& impl = keyspace_.impl();
   const uint16_t slot = access_.SlotOf(key);
+  KIWI_DCHECK(GrowingLock::Covers(slot), "a script reads a stripe that it has not locked");
+  const uint64_t hash = access_.HashOf(key, impl.options.hash_seed);
+  if (access_.yielding != nullptr) [[unlikely]] {
+    if (const auto past =
+            access_.yielding->Find({.db = index_, .slot = slot, .hash = hash, .text = key}))
+      return *past;
+  }
   const DbStripe* stripe = impl.FindStripe(index_, StripeOf(slot));
-  if (stripe == nullptr) return nullptr;
-  return stripe->table(slot).Find(access_.HashOf(key, impl.options.hash_seed), key);
+  return stripe == nullptr ? nullptr : stripe->table(slot).Find(hash, key);
 }
 
 const Object* Db::FindNoTouch(std::string_view key) const {
@@ -279,8 +286,14 @@ void Db::Clear() {
     impl.stripes[i].bytes -= place->stripes[i]->bytes();
     impl.stripes[i].cold_bytes -= place->stripes[i]->cold_bytes();
   }
-  auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
-  impl.lazy_free.Discard(std::move(dropped));
+  auto dropped = std::make_shared<Database>(impl.next_database_id++);
+  {
+    MutexLock lock(impl.layout_mu);
+    place.swap(dropped);
+  }
+  // FLUSHALL would otherwise wake the background thread for each unused database.
+  if (std::ranges::any_of(dropped->stripes, [](const auto& stripe) { return stripe != nullptr; }))
+    impl.lazy_free.Discard(std::move(dropped));
   if (auto* const watch = impl.slot_watch.listener()) watch->OnKeysReplaced();
   if (impl.slots.sharded()) impl.metadata.Set(kLastFlushItem, std::to_string(access_.log_index));
   impl.RaiseDatabaseChange(index_);
@@ -317,11 +330,39 @@ void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
     }
   }
   impl_->stripe(0).CountChanges(1);
-  std::swap(impl_->databases[static_cast<size_t>(a)], impl_->databases[static_cast<size_t>(b)]);
+  {
+    MutexLock lock(impl_->layout_mu);
+    std::swap(impl_->databases[static_cast<size_t>(a)], impl_->databases[static_cast<size_t>(b)]);
+  }
   for (const int db : {a, b}) impl_->RaiseDatabaseChange(db);
 }
 
+uint64_t Db::WalkPast(uint64_t cursor, Visit visit,
+                      FunctionRef<uint64_t(const Db&, Visit)> walk) const {
+  const YieldingRead& read = *access_.yielding;
+  Db current = *this;
+  current.access_.yielding = nullptr;
+  const uint64_t next = walk(current, [&](const Object& object) {
+    if (!read.HasChanged({.db = index_,
+                          .slot = object.Slot(),
+                          .hash = object.KeyHash(keyspace_.hash_seed()),
+                          .text = object.key()}))
+      visit(object);
+  });
+  read.VisitChanged(index_, cursor, next, [&](const Object& object) {
+    if (!keyspace_.slots().hides(object.Slot()) && IsLive(object)) visit(object);
+  });
+  return next;
+}
+
 void Db::ForEach(FunctionRef<void(const Object&)> visit) const {
+  if (access_.yielding != nullptr && access_.yielding->any_changed()) {
+    WalkPast(0, visit, [](const Db& db, Visit each) {
+      db.ForEach(each);
+      return uint64_t{0};
+    });
+    return;
+  }
   ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
     stripe.ForEachInOrder(hidden, [&](const Object& object) {
       if (IsLive(object)) visit(object);
@@ -332,6 +373,7 @@ void Db::ForEach(FunctionRef<void(const Object&)> visit) const {
 }
 
 const Object* Db::DrawKey(Random& random) const {
+  if (access_.yielding != nullptr) access_.yielding->RequireUnchanged();
   const uint64_t n = size();
   if (n == 0) return nullptr;
   for (int i = 0; i < kRandomTries; ++i) {
@@ -369,6 +411,10 @@ const Object* Db::FirstKey() const {
 // split the same keys into different leaves.
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
+  if (access_.yielding != nullptr && access_.yielding->any_changed() && !only_slot) {
+    return WalkPast(cursor, visit,
+                    [&](const Db& db, Visit each) { return db.Scan(cursor, count, each); });
+  }
   const Database& database = keyspace_.impl().database(index_);
   const SlotStates& slots = keyspace_.impl().slots;
   count = std::max<size_t>(count, 1);

@@ -8,6 +8,7 @@
 #include "base/thresholds.h"
 #include "keyspace/blob.h"
 #include "keyspace/declared_keys.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/key_cursor.h"
 #include "keyspace/tier/stub.h"
 
@@ -41,8 +42,10 @@ Edit::Edit(Db& db, std::string_view key, OldValue old_value)
       database_(impl_.database(db_index_)),
       stripe_(database_.stripes[static_cast<size_t>(StripeOf(slot_))].get()) {
   KIWI_DCHECK(DeclaredKeys::Allow(key), "a command touches a key that it has not declared");
-  if (stripe_ == nullptr) return;
-  object_ = stripe_->table(slot_).Find(hash_, key_);
+  KIWI_DCHECK(GrowingLock::Covers(slot_), "a script changes a stripe that it has not locked");
+  if (stripe_ != nullptr) object_ = stripe_->table(slot_).Find(hash_, key_);
+  if (impl_.yielded.any()) [[unlikely]]
+    impl_.yielded.Save({.db = db_index_, .slot = slot_, .hash = hash_, .text = key_}, object_);
   const int64_t now_ms = db.access().expiry_ms();
   if (object_ != nullptr && object_->ExpiredAt(now_ms)) RemoveExpired(now_ms);
   if (object_ == nullptr) return;

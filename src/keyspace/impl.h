@@ -23,6 +23,7 @@
 #include "keyspace/uploads.h"
 #include "keyspace/watch.h"
 #include "keyspace/write_checksum.h"
+#include "keyspace/yielding_read.h"
 
 namespace kiwi::keyspace {
 
@@ -74,6 +75,7 @@ struct Keyspace::Impl {
   }
   DbStripe::Shared SharedWith(int stripe_index);
   void RaiseDatabaseChange(int db) {
+    yielded.LoseAll();
     if (listener != nullptr) listener->OnDatabaseChanged(db);
     if (events != nullptr) events->OnDatabaseChanged(db);
     if (db == 0 && documents != nullptr) documents.load()->OnDocumentsReplaced();
@@ -85,6 +87,7 @@ struct Keyspace::Impl {
   ScriptStore scripts;
   // Settings are written atomically, so they can be read without a stripe lock.
   KeyspaceOptions options;
+  std::atomic<uint64_t> limited_databases{options.limited_databases()};
   Metadata metadata;
   SlotStates slots{&metadata};
   ImportMode import_mode{&metadata};
@@ -104,11 +107,17 @@ struct Keyspace::Impl {
   LazyFree lazy_free;
   FirstReads first_reads;
   std::array<StripeState, kStripeCount> stripes;
+  std::atomic<bool> script_revealed{false};  // See growing_lock.h. Every read loads this.
+  alignas(64) SharedMutex order_mu;          // See growing_lock.h.
+  YieldedReads yielded;
   WriteChecksum checksum;
   WatchTable watches;
   RecentChanges recent_changes;
   std::unique_ptr<ModifiedCells> cells;  // Null unless the last entry is of version 0.9 or 0.10.
 
+  // Also held to change `databases` or to create a DbStripe, so that SizeOfDatabase needs no
+  // stripe. No other lock is taken under it.
+  Mutex layout_mu;
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
   std::vector<uint64_t> swapped_at;    // by logical index: the entry of the last large SWAPDB

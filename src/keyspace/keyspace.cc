@@ -38,30 +38,52 @@ void YieldPeriodically() {
 }  // namespace
 
 StripeLock::StripeLock(Keyspace& keyspace, StripeSet stripes, LockMode mode, MayBlock may_block)
-    : keyspace_(keyspace), bits_(stripes.bits()), mode_(mode), held_(TakeEach(may_block)) {}
+    : keyspace_(keyspace), bits_(stripes.bits()), mode_(mode), held_(Acquire(may_block)) {}
 
 StripeLock::~StripeLock() {
   if (held_) Release(bits_);
 }
 
-bool StripeLock::TakeEach(MayBlock may_block) {
+bool StripeLock::Acquire(MayBlock may_block) {
+  Keyspace::Impl& impl = keyspace_.impl();
+  const bool awaits_script =
+      mode_ != LockMode::kExclusive && impl.script_revealed.load() && bits_ != 0;
+  if (!awaits_script && TryEach(mode_ != LockMode::kShared || may_block == MayBlock::kNo))
+      [[likely]]
+    return true;
+  if (may_block == MayBlock::kNo) return false;
+  const UntimedWait waiting;
+  if (!awaits_script && std::has_single_bit(bits_)) {
+    AwaitEach();
+  } else {
+    const ReaderLock no_script(impl.order_mu);
+    AwaitEach();
+  }
+  return true;
+}
+
+// Takes all stripes or none. Unless it `overtakes`, it leaves a stripe to a writer that waits.
+bool StripeLock::TryEach(bool overtakes) KIWI_NO_THREAD_SAFETY_ANALYSIS {
   for (uint64_t bits = bits_; bits != 0; bits &= bits - 1) {
-    if (Take(keyspace_.stripe_mutex(std::countr_zero(bits)), may_block)) continue;
+    SharedMutex& mu = keyspace_.stripe_mutex(std::countr_zero(bits));
+    if (mode_ == LockMode::kExclusive ? mu.TryLock()
+                                      : (overtakes || !mu.writer_waits()) && mu.TryLockShared())
+      continue;
     Release(bits_ ^ bits);
     return false;
   }
   return true;
 }
 
-bool StripeLock::Take(SharedMutex& mu, MayBlock may_block) KIWI_NO_THREAD_SAFETY_ANALYSIS {
-  const bool exclusive = mode_ == LockMode::kExclusive;
-  if (may_block == MayBlock::kNo) return exclusive ? mu.TryLock() : mu.TryLockShared();
-  if (exclusive) {
-    mu.Lock();
-  } else if (mode_ == LockMode::kShared || !mu.TryLockShared()) {
-    mu.LockShared();
+void StripeLock::AwaitEach() KIWI_NO_THREAD_SAFETY_ANALYSIS {
+  for (uint64_t bits = bits_; bits != 0; bits &= bits - 1) {
+    SharedMutex& mu = keyspace_.stripe_mutex(std::countr_zero(bits));
+    if (mode_ == LockMode::kExclusive) {
+      mu.Lock();
+    } else if (mode_ == LockMode::kShared || !mu.TryLockShared()) {
+      mu.LockShared();
+    }
   }
-  return true;
 }
 
 void StripeLock::Release(uint64_t held) KIWI_NO_THREAD_SAFETY_ANALYSIS {
@@ -85,6 +107,7 @@ Keyspace::Impl::Impl(const KeyspaceOptions& keyspace_options) : options(keyspace
 Keyspace::Impl::~Impl() = default;
 
 void Keyspace::Impl::MakeDatabases(size_t count) {
+  MutexLock lock(layout_mu);
   while (databases.size() < count) {
     databases.push_back(std::make_shared<Database>(next_database_id++));
   }
@@ -94,8 +117,11 @@ void Keyspace::Impl::MakeDatabases(size_t count) {
 
 void Keyspace::Impl::StoreSettings(const KeyspaceOptions& from) {
   for (const Setting& setting : kSettings) {
-    std::atomic_ref(options.*setting.value).store(from.*setting.value, std::memory_order_relaxed);
+    const std::span<int64_t> numbers = setting.In(options);
+    for (size_t i = 0; i < numbers.size(); ++i)
+      std::atomic_ref(numbers[i]).store(setting.In(from)[i], std::memory_order_relaxed);
   }
+  limited_databases.store(from.limited_databases(), std::memory_order_relaxed);
   std::atomic_ref(options.settled).store(from.settled, std::memory_order_relaxed);
 }
 
@@ -109,6 +135,7 @@ DbStripe::Shared Keyspace::Impl::SharedWith(int stripe_index) {
 DbStripe& Keyspace::Impl::MakeStripe(Database& database, int stripe_index) {
   auto& place = database.stripes[static_cast<size_t>(stripe_index)];
   if (place == nullptr) {
+    MutexLock lock(layout_mu);
     place = std::make_unique<DbStripe>(SharedWith(stripe_index), database.id);
   }
   return *place;
@@ -138,6 +165,24 @@ const KeyspaceOptions& Keyspace::options() const { return impl_->options; }
 int64_t Keyspace::Get(int64_t KeyspaceOptions::* setting) const {
   return std::atomic_ref(impl_->options.*setting).load(std::memory_order_relaxed);
 }
+
+std::vector<int64_t> Keyspace::GetNumbers(const Setting& setting) const {
+  const std::span<int64_t> stored = setting.In(impl_->options);
+  std::vector<int64_t> numbers(stored.size());
+  for (size_t i = 0; i < stored.size(); ++i)
+    numbers[i] = std::atomic_ref(stored[i]).load(std::memory_order_relaxed);
+  return numbers;
+}
+
+uint64_t Keyspace::limited_databases() const {
+  return impl_->limited_databases.load(std::memory_order_relaxed);
+}
+
+uint64_t Keyspace::LimitOfDatabase(int db) const {
+  int64_t& limit = impl_->options.maxmemory_per_database[static_cast<size_t>(db)];
+  return static_cast<uint64_t>(std::atomic_ref(limit).load(std::memory_order_relaxed));
+}
+
 SharedMutex& Keyspace::stripe_mutex(int stripe) { return impl_->stripe(stripe).mu; }
 
 void Keyspace::SetBetweenHolds(std::function<void()> run) { impl_->between_holds = std::move(run); }
@@ -157,8 +202,8 @@ uint64_t Keyspace::hash_seed() const {
 
 Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
   for (const Setting& setting : kSettings) {
-    const int64_t value = wanted.*setting.value;
-    if (value < setting.min || value > setting.max) {
+    const auto [least, most] = std::ranges::minmax(setting.In(wanted));
+    if (least < setting.min || most > setting.max) {
       return {StatusCode::kInvalidArgument, std::string(setting.name) + " must be between " +
                                                 std::to_string(setting.min) + " and " +
                                                 std::to_string(setting.max)};
@@ -225,7 +270,11 @@ void Keyspace::TakeContents(Keyspace& loaded) {
         moved->MoveTo(impl_->SharedWith(stripe));
       }
     }
-    impl_->lazy_free.Discard(std::exchange(impl_->databases[i], std::move(from.databases[i])));
+    {
+      MutexLock lock(impl_->layout_mu);
+      impl_->databases[i].swap(from.databases[i]);
+    }
+    impl_->lazy_free.Discard(std::move(from.databases[i]));
     impl_->swapped_at[i] = from.swapped_at[i];
   }
   for (size_t stripe = 0; stripe < impl_->stripes.size(); ++stripe) {
@@ -348,12 +397,17 @@ uint64_t Keyspace::charged_bytes() const { return memory_bytes() + impl_->index_
 uint64_t Keyspace::index_bytes() const { return impl_->index_bytes; }
 void Keyspace::set_index_bytes(uint64_t bytes) { impl_->index_bytes = bytes; }
 
-void Keyspace::VisitBytes(int stripe, FunctionRef<void(int db, uint64_t bytes)> visit) const {
-  const int count = databases();
-  for (int db = 0; db < count; ++db) {
-    const DbStripe* const keys = impl_->FindStripe(db, stripe);
-    if (keys != nullptr && keys->count() != 0) visit(db, static_cast<uint64_t>(keys->bytes()));
+// A stripe without keys is left out, because deleting keys cannot free the rest of its memory.
+Keyspace::DatabaseSize Keyspace::SizeOfDatabase(int db) const {
+  DatabaseSize size = {.bytes = db == 0 ? index_bytes() : 0};
+  MutexLock lock(impl_->layout_mu);
+  if (std::cmp_greater_equal(db, impl_->databases.size())) return size;
+  for (const auto& keys : impl_->database(db).stripes) {
+    if (keys == nullptr || keys->count() == 0) continue;
+    size.bytes += static_cast<uint64_t>(keys->bytes());
+    size.expiring_keys += keys->expiring();
   }
+  return size;
 }
 
 FirstReads& Keyspace::first_reads() { return impl_->first_reads; }

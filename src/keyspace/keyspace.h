@@ -1,8 +1,11 @@
 // The keyspace holds all data: in-memory databases of keys, split into lock stripes by hash slot.
 //
 // Locking. A stripe covers 256 consecutive slots in all databases. The caller of a command first
-// locks the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive
-// for writes. Only the applier writes, although tiering may replace an object at any time. Apart
+// locks the stripes of all its keys (StripeLock): shared for reads, exclusive for writes. A script
+// that writes locks them as it goes (growing_lock.h, which also shows why nothing deadlocks), and a
+// long read lets writes pass (yielding_read.h).
+//
+// Only the applier writes, although tiering may replace an object at any time. Apart
 // from cursors, checkpoints and tiering, nothing in keyspace/ takes a stripe lock itself.
 //
 // Determinism. Every mutation is a function of the state, the arguments and the AccessContext.
@@ -49,6 +52,7 @@ class StripeSet {
   void AddAll() { bits_ = ~uint64_t{0}; }
   void Merge(StripeSet other) { bits_ |= other.bits_; }
   bool empty() const { return bits_ == 0; }
+  bool all() const { return bits_ == ~uint64_t{0}; }
   uint64_t bits() const { return bits_; }
 
  private:
@@ -67,6 +71,7 @@ class SlotWatch;         // change.h
 class Spiller;           // tier/spiller.h
 class Uploads;           // uploads.h
 class WriteChecksum;     // write_checksum.h
+class YieldingRead;      // yielding_read.h
 class ChangeListener;    // change.h
 class DocumentListener;  // change.h
 struct Cause;            // change.h
@@ -100,6 +105,12 @@ struct HashedKey {
 
 // The time and context of a command. A write uses the time of its own log entry. A read uses the
 // time of the last entry that it may see.
+// The ACL rule apply-work-limit of a user. Both fields are 0 for a user without that rule.
+struct UserWorkLimit {
+  int64_t work = 0;
+  uint64_t user = 0;  // A hash of the user's name.
+};
+
 struct AccessContext {
   int64_t now_ms = 0;            // replicated clock
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
@@ -115,6 +126,8 @@ struct AccessContext {
   // The level of the entry being applied. A read runs on one node only, so it uses the newest.
   uint64_t feature_level = kNewestFeatureLevel;
   const HashedKey* hashed_key = nullptr;  // Optional. It saves work, and changes no result.
+  YieldingRead* yielding = nullptr;       // Set for a read that may release its stripes midway.
+  UserWorkLimit user_limit = {};          // writes only: that of the record's user
 
   // Keys and fields whose expiry time is at or before this time are gone.
   int64_t expiry_ms() const { return expires || now_ms < 0 ? now_ms : 0; }
@@ -145,8 +158,8 @@ enum class LockMode : uint8_t {
   kExclusive,
 };
 
-// Locks a set of stripes in ascending order, so that holders cannot deadlock. Never take a second
-// StripeLock while holding one.
+// Locks a set of stripes without deadlock (growing_lock.h). Never wait for a second StripeLock
+// while holding one.
 class StripeLock {
  public:
   // With MayBlock::kNo, the constructor gives up instead of waiting for a stripe (see held()), and
@@ -161,8 +174,9 @@ class StripeLock {
   bool held() const { return held_; }
 
  private:
-  bool TakeEach(MayBlock may_block);
-  bool Take(SharedMutex& mu, MayBlock may_block);
+  bool Acquire(MayBlock may_block);
+  bool TryEach(bool overtakes);
+  void AwaitEach();
   void Release(uint64_t bits);
 
   Keyspace& keyspace_;
@@ -184,6 +198,11 @@ class Keyspace {
   const KeyspaceOptions& options() const;
   // Reads one setting from any thread: Get(&KeyspaceOptions::maxmemory).
   int64_t Get(int64_t KeyspaceOptions::* setting) const;
+  std::vector<int64_t> GetNumbers(const Setting& setting) const;  // Thread-safe.
+  // These read maxmemory-per-database from any thread: KeyspaceOptions::limited_databases, and the
+  // limit in bytes (0: none) of a database up to config::kListedDatabaseMax.
+  uint64_t limited_databases() const;
+  uint64_t LimitOfDatabase(int db) const;
   int databases() const { return static_cast<int>(Get(&KeyspaceOptions::databases)); }
   bool settled() const;        // KeyspaceOptions::settled. Thread-safe.
   uint64_t hash_seed() const;  // Thread-safe. Installing a snapshot may change the seed.
@@ -277,8 +296,12 @@ class Keyspace {
   uint64_t charged_bytes() const;
   uint64_t index_bytes() const;
   void set_index_bytes(uint64_t bytes);
-  // Visits the memory of each database that has keys in the stripe. The caller holds the stripe.
-  void VisitBytes(int stripe, FunctionRef<void(int db, uint64_t bytes)> visit) const;
+  struct DatabaseSize {
+    uint64_t bytes = 0;  // Its part of charged_bytes(). Search indexes count towards database 0.
+    uint64_t expiring_keys = 0;
+  };
+  // Thread-safe, and waits for no stripe.
+  DatabaseSize SizeOfDatabase(int db) const;
   FirstReads& first_reads();
   // Returns the number of key changes since the process started. A command counts each of its keys
   // once. Thread-safe.
@@ -388,6 +411,11 @@ class Db {
   friend class Edit;
   friend class Keyspace;
   const Object* FindStored(std::string_view key) const;
+  // Visits the keys from `cursor` on, as they were when access().yielding began. `walk` visits
+  // current keys, and returns the cursor at which it has stopped.
+  using Visit = FunctionRef<void(const Object&)>;
+  uint64_t WalkPast(uint64_t cursor, Visit visit,
+                    FunctionRef<uint64_t(const Db&, Visit)> walk) const;
   void NoteAccess(std::string_view key, const Object& object) const;
   bool IsLive(const Object& object) const { return !object.may_expire() || IsLiveExpiring(object); }
   bool IsLiveExpiring(const Object& object) const;

@@ -68,7 +68,8 @@ bool BatchApplier::ApplyBatch(raft::Proposal& proposal) {
     // that found nothing has no reply yet, so pass null for it.
     applier.EndRecord(pass.applied.found_nothing ? nullptr : &batch);
   }
-  if (metadata.version() != metadata_version && commands::CountRunaways(metadata, index) != 0)
+  if (metadata.version() != metadata_version &&
+      commands::CountRunaways(metadata, applier.access()) != 0)
     ++pass.applied.runaway_passes;
   if (!RemoveKeys(batch)) return false;
   parts_.runner.OnApplied(batch);
@@ -200,7 +201,8 @@ bool BatchApplier::ApplyExec(Batch& batch, const Request& request, ReplyWriter& 
       transaction.AppendRecord(&record);
       return record;
     };
-    return parts_.applier.RunTransactionRecord(transaction.Stripes(), encode, run);
+    return parts_.applier.RunTransactionRecord(transaction.Stripes(), transaction.FirstStripes(),
+                                               encode, run);
   }
   // A transaction without writes has no record, so the other nodes never see it.
   const StripeLock lock(parts_.keyspace, transaction.Stripes(), LockMode::kShared,

@@ -4,6 +4,7 @@
 #include <thread>
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/scheduler/worker_pool.h"
 
 namespace kiwi::runtime {
@@ -59,6 +60,7 @@ bool Deadline::Block(FunctionRef<bool(Duration)> wait_for) const {
     }
     return wait_for(Duration::zero());
   }
+  const UntimedWait waiting;
   const std::function<bool()>& apply = runtime_->apply_;
   const bool sliced = apply || stop_ != nullptr;
   const Backoff first_slices = sliced ? Backoff(kFirstSlice, kLongestSlice) : Backoff(1h, 1h);

@@ -7,7 +7,9 @@
 #include "commands/core/key_access.h"
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/yielding_read.h"
 
 namespace kiwi::commands {
 
@@ -84,7 +86,28 @@ keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Comma
   return CommandTable::Stripes(command, call.args).empty() ? nullptr : watch;
 }
 
+// Returns true if the command sees the saved values of a YieldingRead. Of the commands on all keys,
+// only DBSIZE, SCAN and KEYS do. RANDOMKEY reports its conflict itself.
+bool SeesSavedValues(const Command& command) {
+  return command.Is(kReadOnly) &&
+         (!command.Is(kAllStripes) || command.Is(kFast) || command.spec->group == Group::kGeneric);
+}
+
 }  // namespace
+
+keyspace::StripeSet StripesInUnit(const Command& command, Args args) {
+  return command.Is(kWrite | kReadOnly | kFast) ? CommandTable::Stripes(command, args)
+                                                : keyspace::StripeSet::All();
+}
+
+void LockNextCall(const keyspace::AccessContext& access, const Command& command, Args args) {
+  if (keyspace::GrowingLock* const growing = keyspace::GrowingLock::OfThread())
+    return growing->Extend(StripesInUnit(command, args));
+  if (access.yielding == nullptr) return;
+  const keyspace::StripeSet stripes = StripesInUnit(command, args);
+  access.yielding->Hold(stripes);
+  if (stripes.all() && !SeesSavedValues(command)) access.yielding->RequireUnchanged();
+}
 
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index) {
   return index < static_cast<uint64_t>(keyspace.databases());

@@ -14,6 +14,14 @@ namespace kiwi::commands {
 // dropped.
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 
+// Returns the stripes that a script or transaction must hold to call the command. A server command,
+// such as INFO, needs all of them, because it may look at any key.
+keyspace::StripeSet StripesInUnit(const Command& command, Args args);
+
+// Locks the stripes of the next command of a script or transaction, if the caller has a GrowingLock
+// or a YieldingRead. That invalidates all pointers into the keyspace.
+void LockNextCall(const keyspace::AccessContext& access, const Command& command, Args args);
+
 // The inputs of one call of a handler. Fields without a comment mean the same as in Context.
 struct HandlerCall {
   Args args;

@@ -10,11 +10,16 @@
 #include "commands/types/effects.h"
 #include "keyspace/metadata.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/yielding_read.h"
 
 namespace kiwi::commands {
 namespace {
 
-void DbSize(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.db.size())); }
+void DbSize(Context& ctx) {
+  const keyspace::YieldingRead* const read = ctx.db.access().yielding;
+  ctx.reply.Integer(static_cast<int64_t>(ctx.db.size()) -
+                    (read != nullptr ? read->KeysAdded(ctx.db.index()) : 0));
+}
 
 // As in Redis, a flush of database 0 drops the search indexes. A shard keeps them, because they
 // belong to all shards.

@@ -23,6 +23,7 @@
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/type.h"
+#include "keyspace/yielding_read.h"
 
 namespace kiwi::commands {
 namespace {
@@ -58,7 +59,14 @@ class PatternMeter {
   // All patterns build their keys here, since each of thousands may meet the same huge element.
   std::string& key_buffer() { return key_buffer_; }
 
+  // Makes each later lookup lock only the stripe of its key.
+  void LockEachKeyIn(keyspace::YieldingRead* read) { read_ = read; }
+  void Lock(std::string_view key) const {
+    if (read_ != nullptr) read_->Hold(keyspace::StripeSet::OfSlot(KeySlot(key)));
+  }
+
  private:
+  keyspace::YieldingRead* read_ = nullptr;
   Budget budget_;
   int64_t work_ = 0;
   std::string key_buffer_;
@@ -96,6 +104,7 @@ class Pattern {
     if (!names_keys() || meter.exceeded()) return nullptr;
     std::string& key = meter.key_buffer();
     key.assign(text_.substr(0, star_)).append(element).append(text_.substr(star_ + 1));
+    meter.Lock(key);
     const Object* const object = db.Find(key);
     const Type type = field_.empty() ? Type::kString : Type::kHash;
     return object != nullptr && object->type() == type ? object : nullptr;
@@ -242,26 +251,18 @@ class Sorter {
   // Adds an element and computes its sort key. `db` and `meter` may be null unless BY reads other
   // keys. The caller must check `memory` before Finish.
   void Add(std::string_view element, const Db* db, PatternMeter* meter, WorkingMemory& memory) {
+    if (Copy(element, memory)) Weigh(items_.back(), db, meter, memory);
+  }
+  // Copy and WeighAll are the two halves of Add. Copy returns false if there is no memory.
+  bool Copy(std::string_view element, WorkingMemory& memory) {
     const size_t slots = items_.empty() ? source_.end - source_.begin : 0;
-    if (!memory.Add(slots * sizeof(Item) + Allocated(element.size()))) return;
+    if (!memory.Add(slots * sizeof(Item) + Allocated(element.size()))) return false;
     items_.reserve(slots);
-    Item& item = items_.emplace_back(Item{.element = std::string(element)});
-    if (!sorts_) return;
-    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
-    StringScratch scratch;
-    std::optional<std::string_view> value = element;
-    if (args_.by) {
-      value = args_.by->Value(*db, element, scratch, *meter);
-      if (!value) return;
-      const auto bytes = static_cast<int64_t>(value->size());
-      meter->Add({.work = bytes / 2, .growth = args_.alphabetic ? bytes : 0});
-      if (meter->exceeded()) return;
-    }
-    if (!args_.alphabetic) {
-      failed_ = !ParseDouble(*value, &item.number) || failed_;
-    } else if (args_.by && memory.Add(Allocated(value->size()))) {
-      item.text = *value;
-    }
+    items_.push_back({.element = std::string(element)});
+    return true;
+  }
+  void WeighAll(const Db& db, PatternMeter& meter, WorkingMemory& memory) {
+    for (Item& item : items_) Weigh(item, &db, &meter, memory);
   }
 
   // Sorts, and returns the items within LIMIT. Returns false after replying with an error if a sort
@@ -289,6 +290,25 @@ class Sorter {
   }
 
  private:
+  void Weigh(Item& item, const Db* db, PatternMeter* meter, WorkingMemory& memory) {
+    if (!sorts_) return;
+    const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
+    StringScratch scratch;
+    std::optional<std::string_view> value = item.element;
+    if (args_.by) {
+      value = args_.by->Value(*db, item.element, scratch, *meter);
+      if (!value) return;
+      const auto bytes = static_cast<int64_t>(value->size());
+      meter->Add({.work = bytes / 2, .growth = args_.alphabetic ? bytes : 0});
+      if (meter->exceeded()) return;
+    }
+    if (!args_.alphabetic) {
+      failed_ = !ParseDouble(*value, &item.number) || failed_;
+    } else if (args_.by && memory.Add(Allocated(value->size()))) {
+      item.text = *value;
+    }
+  }
+
   SortArgs args_;
   bool sorts_;           // If false, the elements keep the order of Add.
   ElementRange wanted_;  // The part of the result that LIMIT selects.
@@ -383,6 +403,28 @@ void DeferSort(Context& ctx, const Object& object, Sorter sorter) {
       });
 }
 
+// Adds the elements of `object` to the sorter. A long read yields once it has copied them, and
+// returns without any lock.
+void AddSortItems(Context& ctx, const Object& object, Sorter& sorter, PatternMeter& meter,
+                  WorkingMemory& memory) {
+  keyspace::YieldingRead* const read = ctx.db.access().yielding;
+  const ElementRange source = sorter.source();
+  if (read == nullptr ||
+      (source.end - source.begin) * (1 + sorter.args().gets.size()) <= kMaxStepsAtOnce) {
+    WalkElements(object, source).for_each([&](const Element& element) {
+      sorter.Add(element.text, &ctx.db, &meter, memory);
+    });
+    return;
+  }
+  WalkElements(object, source).for_each([&](const Element& each) {
+    sorter.Copy(each.text, memory);
+  });
+  read->Yield();
+  meter.LockEachKeyIn(read);
+  sorter.WeighAll(ctx.db, meter, memory);
+  read->Yield();
+}
+
 void FinishSort(Context& ctx, Sorter& sorter, std::string_view target, PatternMeter& meter) {
   if (meter.exceeded()) return RefuseOverBudget(ctx);
   std::span<const Item> items;
@@ -413,9 +455,7 @@ void Sort(Context& ctx) {
     return DeferSort(ctx, *object, std::move(sorter));
   }
   PatternMeter meter(BudgetWith(ctx, {}), source.end - source.begin);
-  WalkElements(*object, source).for_each([&](const Element& element) {
-    sorter.Add(element.text, &ctx.db, &meter, memory);
-  });
+  AddSortItems(ctx, *object, sorter, meter, memory);
   if (memory.Check(ctx.reply)) FinishSort(ctx, sorter, target, meter);
   Spend(ctx.budget, {.work = meter.work()});
 }

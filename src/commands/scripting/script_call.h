@@ -61,6 +61,9 @@ struct ScriptAdmission {
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // From ReceiverCounts::Encode.
   std::string_view renames;      // From Renames::Encode.
+  // A mask of the databases that are at their own limit. Commands that add data to one of them fail
+  // as with `out_of_memory`.
+  uint64_t full_databases = 0;
   // Set for a logged call if apply-growth-limit is.
   std::optional<Headroom> headroom;
 };
@@ -72,6 +75,7 @@ struct ScriptRun {
     kWrites,     // The call must go into the log.
     kOtherKeys,  // The call uses keys whose stripes are not locked.
     kSlow,       // The call needs more than `budget`.
+    kConflict,   // The call has yielded, and must be repeated (keyspace/yielding_read.h).
   };
 
   const ScriptTarget& target;

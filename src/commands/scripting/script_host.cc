@@ -24,12 +24,14 @@
 #include "commands/scripting/lua/function.h"
 #include "keyspace/change.h"
 #include "keyspace/defrag_cursor.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/json/path.h"
 #include "keyspace/metadata.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/tier/tier.h"
 #include "keyspace/write_checksum.h"
+#include "keyspace/yielding_read.h"
 
 namespace kiwi::commands {
 namespace {
@@ -114,18 +116,9 @@ void SleepForTest(Args args, resp::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// Returns the stripes that a script must have locked to call the command. A command without kWrite,
-// kReadOnly or kFast needs all stripes, because it may look at the whole keyspace (see
-// QueuedCommands::Stripes).
-keyspace::StripeSet StripesOf(const Command& command, Args args) {
-  keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
-  if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
-  return stripes;
-}
-
 // Ensures that each script gets a different result from TIME. Returns `unix_us`, increased if
 // necessary to exceed the previous script's time, and records the result. Only the applier calls
-// this, with every stripe locked in exclusive mode.
+// this.
 int64_t ClaimUniqueTime(keyspace::Metadata& metadata, int64_t unix_us) {
   constexpr std::string_view kScriptTimeItem = "script-time";
   // If the recorded time is ahead of `unix_us` by more than this, the wall clock must have been set
@@ -173,9 +166,13 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
     return std::string(admission.write_error);
   // Fail with OOM only before the script's first write. Failing later would leave partial writes,
   // which cannot be undone.
-  if (admission.out_of_memory && AddsMemory(command, ctx_.db.access()) && !has_written_ &&
+  if ((admission.out_of_memory || admission.full_databases != 0) && !has_written_ &&
       (inner_.target.flags & lua::kAllowOom) == 0) {
-    return std::string(OutOfMemoryError(admission.limit));
+    const bool adds = AddsMemory(command, ctx_.db.access());
+    if (adds && admission.out_of_memory) return std::string(OutOfMemoryError(admission.limit));
+    const int db = ReceivingDatabase(command, args, ctx_.keyspace, db_);
+    if ((adds || MovesToDatabase(command)) && (admission.full_databases & BitOfDatabase(db)) != 0)
+      return DatabaseFullError(db);
   }
   if (!ServesKeys(ctx_.keyspace, command, args)) return std::string(kNonLocalKey);
   if (admission.cluster_mode) {
@@ -270,31 +267,44 @@ bool ScriptHost::CheckAndRun(Args args, resp::ReplyWriter& reply) {
         (command->spec->group == Group::kJson && std::ranges::any_of(args, json::MayHavePattern)))
       options_.run->deterministic = false;
     const uint64_t held = options_.run->held.bits();
-    if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
+    if (held != ~uint64_t{0} && (StripesInUnit(*command, args).bits() & ~held) != 0) {
       return GiveUp(ScriptRun::End::kOtherKeys);
     }
   }
   has_written_ |= command->Is(kWrite);
   const Observer observer = g_observer.load(std::memory_order_relaxed);
-  const uint64_t start = observer == nullptr ? 0 : Ticks::Now();
+  std::optional<LapTimer> timer;
+  if (observer != nullptr) timer.emplace();
+  LockAndRun(*command, args, reply);
+  if (keyspace::Conflicts(ctx_.db.access())) return GiveUp(ScriptRun::End::kConflict);
+  if (timer) observer({*command, args, db_, static_cast<int64_t>(timer->LapNs()), reply.buffer()});
+  return true;
+}
+
+void ScriptHost::LockAndRun(const Command& command, Args args, resp::ReplyWriter& reply) {
+  const keyspace::AccessContext& access = ctx_.db.access();
+  LockNextCall(access, command, args);
+  if (keyspace::Conflicts(access)) return;
   {
     const keyspace::LoadScope loads(keyspace::LoadScope::Keep::kSome);
-    if (command->Is(kWrite) && !Follows(ctx_.db, keyspace::old::kUnmeasuredScripts)) {
-      RunMeasured(*command, args, reply);
+    if (command.Is(kWrite) && !Follows(ctx_.db, keyspace::old::kUnmeasuredScripts)) {
+      RunMeasured(command, args, reply);
     } else {
-      Run(*command, args, reply);
+      Run(command, args, reply);
     }
   }
-  // A script that may write holds all stripes, so no other thread can spill or defragment.
-  if (command->Is(kWrite)) {
-    if (keyspace::Tier::Get() != nullptr) [[unlikely]]
-      (void)ctx_.keyspace.spiller().Relieve(0, keyspace::StripeSet::All());
-    keyspace::InlineDefrag::Of(ctx_.keyspace).AfterWrite(keyspace::StripeSet::All());
-  }
-  if (observer == nullptr) return true;
-  const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
-  observer({*command, args, db_, elapsed_ns, reply.buffer()});
-  return true;
+  if (access.yielding != nullptr) access.yielding->Pause();
+  if (!command.Is(kWrite)) return;
+  // No other thread can spill or defragment the stripes that the script holds.
+  const keyspace::StripeSet held = keyspace::GrowingLock::HeldOr(keyspace::StripeSet::All());
+  if (keyspace::Tier::Get() != nullptr) [[unlikely]]
+    (void)ctx_.keyspace.spiller().Relieve(0, held);
+  keyspace::InlineDefrag::Of(ctx_.keyspace).AfterWrite(held);
+}
+
+lua::Stop ScriptHost::Poll() {
+  if (keyspace::YieldingRead* const read = ctx_.db.access().yielding) read->Pause();
+  return watched_.Poll();
 }
 
 void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply) {

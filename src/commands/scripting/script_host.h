@@ -91,7 +91,7 @@ class ScriptHost final : public lua::Host {
   bool MayWrite(Args args) override;
   std::optional<bool> MayCall(Args args) override;
   void Log(int level, std::string_view text) override;
-  lua::Stop Poll() override { return watched_.Poll(); }
+  lua::Stop Poll() override;
 
   // Returns the budget of the enclosing transaction if there is one, and otherwise the script's own
   // budget.
@@ -128,6 +128,7 @@ class ScriptHost final : public lua::Host {
     options_.run->end = end;
     return false;
   }
+  void LockAndRun(const Command& command, Args args, resp::ReplyWriter& reply);
   void Run(const Command& command, Args args, resp::ReplyWriter& reply);
   // Runs a write, and charges the budget for the growth that its arguments did not show.
   void RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply);

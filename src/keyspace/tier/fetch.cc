@@ -45,6 +45,7 @@ void Fetch::Run(uint64_t bytes_max) {
   constexpr size_t kReadsPerThread = 4;
   constexpr size_t kThreadsMin = 8;
   constexpr size_t kThreadsMax = 32;
+  const UntimedWait waiting;
   RemoveRepeats();
   for (; bytes_ > bytes_max; wanted_.pop_back()) bytes_ -= wanted_.back().bytes;
   (void)keyspace_.spiller().Relieve(bytes_);

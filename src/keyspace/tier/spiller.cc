@@ -145,6 +145,7 @@ Status Spiller::CheckFitsWithoutTier() {
 
 void Spiller::SpillTo(uint64_t target_bytes, StripeSet held) {
   constexpr uint64_t kSpillNsMax = 100'000'000;
+  const UntimedWait waiting;
   ColdStore& store = Tier::Get()->store();
   const uint64_t begin = Ticks::Now();
   // While the store cannot write, a step can only drop copies, so there is little to search for.

@@ -191,6 +191,7 @@ const Object& Object::Loaded() const {
 
   Tier& tier = *Tier::Get();
   const uint64_t begin = Ticks::Now();
+  const UntimedWait waiting;
   Object* copy = nullptr;
   tier.options().await_disk([&] {
     Result<DetachedObject> loaded = LoadRow(row);

@@ -9,11 +9,13 @@
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
+#include "commands/core/key_access.h"
 #include "engine/command_kind.h"
 #include "engine/errors.h"
 #include "engine/internal_write.h"
 #include "engine/loop_role.h"
 #include "engine/thread_state.h"
+#include "keyspace/yielding_read.h"
 #include "raft/node/read_queue.h"
 #include "request/batch/dispatcher.h"
 
@@ -37,6 +39,12 @@ thread_local Random t_random{EntropySeed()};
 
 LockMode SharedModeFor(const Call& call) {
   return engine::IsFast(call.command, call.args) ? LockMode::kSharedBriefly : LockMode::kShared;
+}
+
+// Returns true for a SORT with BY or GET, the only single command that can yield.
+bool LooksUpPatterns(const Call& call) {
+  return call.command.Is(commands::kMovableKeys) &&
+         !commands::OptionThatReadsAnyKey(call.command, call.args).empty();
 }
 
 // Moves the parts that a read has not written to the outcome of its pass.
@@ -103,16 +111,22 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
     keyspace::DueKeys due = NewDueKeys();
     commands::DeferredReply deferred(may_block);
     Lookups lookups;
+    bool conflicts = false;
     {
-      const StripeLock lock(*keyspace_, engine::StripesOfCall(call.command, call.args, call.key),
-                            SharedModeFor(call), may_block);
+      keyspace::YieldingRead lock(*keyspace_,
+                                  engine::StripesOfCall(call.command, call.args, call.key),
+                                  SharedModeFor(call), may_block);
       if (!lock.held()) return Step::kMoveToWorker;
       if (SlotsChanged(batch)) return Step::kEndPass;
       const engine::HoldingStripes holding;
-      Attempt(batch.session(), call, Now(&due), &lookups,
+      AccessContext access = Now(&due);
+      if (MayYield(may_block, call.tracked, attempt) && LooksUpPatterns(call)) lock.Allow(&access);
+      Attempt(batch.session(), call, access, &lookups,
               attempt < kDeferredAttemptsMax ? &deferred : nullptr, reply);
+      conflicts = lock.conflicts();
     }
-    const bool complete = !deferred.refused() && WriteDeferred(deferred, batch.outcome, bytes_max);
+    const bool complete =
+        !conflicts && !deferred.refused() && WriteDeferred(deferred, batch.outcome, bytes_max);
     if (reply.refused()) [[unlikely]]
       reply.ReplaceRefused(begin);
     const bool must_expire = MustExpireFirst(batch, request, due);

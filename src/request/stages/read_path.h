@@ -12,6 +12,7 @@
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/yielding_read.h"
 #include "raft/node/node.h"
 #include "request/batch/batch.h"
 #include "request/batch/dispatcher.h"
@@ -19,6 +20,11 @@
 #include "request/stages/command_recorder.h"
 
 namespace kiwi::request {
+
+// Returns true if a read may call YieldingRead::Allow, after it has had `conflicts`.
+inline bool MayYield(MayBlock may_block, bool tracked, int conflicts) {
+  return may_block == MayBlock::kYes && !tracked && conflicts < keyspace::kYieldingAttemptsMax;
+}
 
 // Thread-safe, but a batch may be passed in only by the thread that currently owns it.
 class ReadPath {

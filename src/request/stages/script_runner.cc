@@ -89,7 +89,8 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
   // turns out to write.
   const bool full = may_write && memory_->RefusesGrowth();
-  if (const std::optional<Step> step = AdmitFlags(batch, request, target, full)) return *step;
+  const MemoryVerdict memory = full ? memory_->Refuse(batch, request) : MemoryVerdict();
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target, memory)) return *step;
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target, full)) return *step;
   target.program->habits->writes.store(true, std::memory_order_relaxed);
   return Log(batch, request, target);
@@ -102,7 +103,7 @@ Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& ta
       !reads_->WritesStaySmall(batch)) {
     return Step::kEndPass;
   }
-  if (const std::optional<Step> step = AdmitFlags(batch, request, target, /*out_of_memory=*/false))
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target, MemoryVerdict()))
     return *step;
   const Step step = ReadPath::Attach(batch, request);
   batch.MarkSlow(step == Step::kDone);  // The call may be slow, and the applier cannot abandon it.
@@ -120,6 +121,7 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
   CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
   ReadPath::Lookups lookups;
   reads_->Attempt(batch.session(), call, access, &lookups, nullptr, reply, &run);
+  if (run.end == ScriptRun::End::kConflict) return;  // The transaction starts over.
   if (run.end != ScriptRun::End::kAnswered) {
     // Another client replaced the function with one that writes while this call was waiting to run.
     reply.buffer().resize(begin);
@@ -132,15 +134,14 @@ void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& 
 // Rejects a script whose declared flags forbid it to run now, and otherwise returns nullopt.
 // Scripts without a shebang line declare nothing, so they fail only when they write.
 std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
-                                             const ScriptTarget& target, bool out_of_memory) {
+                                             const ScriptTarget& target,
+                                             const MemoryVerdict& memory) {
   if (admission_->cluster_enabled() && (target.flags & lua::kNoCluster) != 0) {
     return batch.Reject("ERR Can not run script on cluster, 'no-cluster' flag is set.");
   }
   if (!DeclaresWrites(target)) return std::nullopt;
   if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
-  if (out_of_memory && (target.flags & lua::kAllowOom) == 0) {
-    return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, request)));
-  }
+  if (memory.refused() && (target.flags & lua::kAllowOom) == 0) return batch.Reject(memory.error());
   return std::nullopt;
 }
 
@@ -151,7 +152,9 @@ std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
   if (!DeclaresWrites(target)) return std::nullopt;
   if (full && batch.has_pending_writes()) return Step::kEndPass;  // They may free memory.
   if (full && memory_->MustCatchUp(batch)) return Step::kAwaitRead;
-  return AdmitFlags(batch, request, target, full && memory_->RefusesGrowth());
+  const bool refused = full && memory_->RefusesGrowth();
+  return AdmitFlags(batch, request, target,
+                    refused ? memory_->Refuse(batch, request) : MemoryVerdict());
 }
 
 // Runs the script on this node as a read. Returns nullopt if it tries to write, and so must go
@@ -171,7 +174,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
 
-  for (;;) {
+  for (int conflicts = 0;;) {
     CommandRecorder::Scope scope(recorder_, batch, call, replies);
     keyspace::DueKeys due = reads_->NewDueKeys();
     ScriptRun run{.target = target,
@@ -181,11 +184,13 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
                   .admission = AdmissionOf(batch, request, out_of_memory)};
     ReadPath::Lookups lookups;
     {
-      const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
+      keyspace::YieldingRead lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
       if (!lock.held()) return Step::kMoveToWorker;
       const engine::HoldingStripes holding;
       resp::ReplyWriter reply = batch.outcome.WriterFor(request);
-      reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
+      keyspace::AccessContext access = reads_->Now(&due);
+      if (MayYield(may_block, call.tracked, conflicts)) lock.Allow(&access);
+      reads_->Attempt(batch.session(), call, access, &lookups, nullptr, reply, &run);
     }
     if (!run.deterministic)
       target.program->habits->deterministic.store(false, std::memory_order_relaxed);
@@ -206,7 +211,11 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       case ScriptRun::End::kAnswered:
         return reads_->ExpireFirst(batch, request, due);
       case ScriptRun::End::kWrites:
+        batch.pass.timer.Restart();  // Or the next command of the pass would get this time.
         return std::nullopt;
+      case ScriptRun::End::kConflict:
+        ++conflicts;
+        break;
       case ScriptRun::End::kSlow:
         return Step::kMoveToWorker;
       case ScriptRun::End::kOtherKeys:
@@ -275,12 +284,15 @@ void ScriptRunner::RefreshSubscribers() {
 }
 
 // Returns the logged form of the call `args`, which belongs to `request`. The views live as long as
-// the batch.
+// the batch. A script that `follows_write` in its transaction must not fail for a full database.
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
                                                        Args args, const ScriptTarget& target,
                                                        std::string_view receivers,
-                                                       bool out_of_memory) const {
+                                                       const MemoryVerdict& memory,
+                                                       bool follows_write) const {
+  const bool out_of_memory = memory.refused() && (!memory.db || memory_->RefusesGrowth());
   ScriptAdmission admission = AdmissionOf(batch, request, out_of_memory);
+  if (!follows_write) admission.full_databases = memory_->FullDatabases(memory);
   admission.receivers = receivers;
   if (memory_->LogsHeadroom()) {
     admission.headroom = commands::Headroom::Measure(keyspace_->metadata(), target.program.get());
@@ -295,7 +307,7 @@ Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& targe
   if (const std::optional<Step> step = admission_->AdmitToLog(batch)) return *step;
   const MemoryVerdict memory = memory_->Reserve(batch, request);
   if (const std::optional<Step> step = memory.StepFor(batch, /*deny_oom=*/false)) return *step;
-  if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target, memory.refused()))
+  if (const auto step = Prepare(batch, request, batch.ArgsOf(request), target, memory))
     return *step;
   return batch.LogWrite(request);
 }
@@ -303,30 +315,31 @@ Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& targe
 std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, Args args) {
   const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
-  return Prepare(batch, request, args, target, /*out_of_memory=*/false);
+  return Prepare(batch, request, args, target, MemoryVerdict());
 }
 
 // Sets `request.logged_args` to the logged form of `args` and returns nullopt. Returns a step
 // instead if the request must wait or has been rejected.
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
-                                          const ScriptTarget& target, bool out_of_memory) {
-  if (std::optional<Step> step = AdmitFlags(batch, request, target, out_of_memory)) return step;
+                                          const ScriptTarget& target, const MemoryVerdict& memory) {
+  if (std::optional<Step> step = AdmitFlags(batch, request, target, memory)) return step;
   std::string receivers;
   if (std::optional<Step> step =
           CountReceivers(batch, request, args, target, /*calls=*/1, &receivers))
     return step;
   std::vector<std::string_view> logged =
-      LoggedArgs(batch, request, args, target, receivers, out_of_memory);
+      LoggedArgs(batch, request, args, target, receivers, memory, /*follows_write=*/false);
   if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
     return step;
   request.logged_args = std::move(logged);
-  memory_->Expect(batch, ExtraBytes(target));
+  memory_->Expect(batch, request.db, ExtraBytes(target));
   if (target.program != nullptr)
     batch.MarkSlow(target.program->habits->slow.load(std::memory_order_relaxed));
   return std::nullopt;
 }
 
-std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec, bool out_of_memory) {
+std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec,
+                                                const MemoryVerdict& memory) {
   // An EVAL may define a new script that a later EVALSHA of the same transaction calls.
   std::unordered_map<std::string_view, ScriptTarget> new_scripts;
   engine::QueuedCommands& queue = batch.session().multi.queue;
@@ -351,17 +364,15 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec, boo
     } else if (target.script != nullptr && !target.replicated) {
       new_scripts.try_emplace(target.name, target);
     }
-    if (const std::optional<Step> step = AdmitFlags(batch, exec, target, out_of_memory))
-      return step;
+    if (const std::optional<Step> step = AdmitFlags(batch, exec, target, memory)) return step;
     // Reject the whole transaction now. If this script ran out of memory after an earlier write,
     // the transaction would be left half done.
-    if (out_of_memory && writes > 1 && (target.flags & lua::kUndeclared) != 0) {
-      return batch.Reject(commands::OutOfMemoryError(memory_->LimitReached(batch, exec)));
-    }
+    if (memory.refused() && writes > 1 && (target.flags & lua::kUndeclared) != 0)
+      return batch.Reject(memory.error());
     std::string receivers;
     if (const auto step = CountReceivers(batch, exec, args, target, calls, &receivers)) return step;
-    memory_->Expect(batch, ExtraBytes(target));
-    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target, receivers, out_of_memory));
+    memory_->Expect(batch, queued.db, ExtraBytes(target));
+    queue.SetLoggedArgs(i, LoggedArgs(batch, exec, args, target, receivers, memory, writes > 1));
     logged_bytes += queued.logged_args[1].size();
     if (const std::optional<Step> step = admission_->AdmitSize(batch, exec, logged_bytes))
       return step;

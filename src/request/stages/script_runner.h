@@ -48,16 +48,16 @@ class ScriptRunner {
   Step Execute(Batch& batch, Request& request);
   // Runs and reports a read-only script, which is not logged. Used inside a transaction, and by the
   // applier for a script that follows a write in the same pass. The caller must hold every stripe's
-  // lock.
+  // lock, or have a GrowingLock or a YieldingRead.
   void RunInPlace(Batch& batch, const Request& request, const Call& call,
                   const keyspace::AccessContext& access, resp::ReplyWriter& reply);
   // Rejects a script call inside MULTI if the script declares that it writes, and this node is
   // refusing writes or is out of memory. Otherwise returns nullopt.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Computes the logged form of the scripts that `exec` will run. The caller
-  // must first try to reserve the transaction's memory, and passes whether that has failed. Returns
+  // must first try to reserve the transaction's memory, and passes the result. Returns
   // a step if EXEC must wait or be rejected.
-  std::optional<Step> PrepareQueued(Batch& batch, Request& exec, bool out_of_memory);
+  std::optional<Step> PrepareQueued(Batch& batch, Request& exec, const MemoryVerdict& memory);
   // For a request that wraps the script call `args`, sets `request.logged_args` to the logged form
   // of that call. The caller must first reserve the request's memory. Returns a step if the request
   // must wait or has been rejected.
@@ -68,12 +68,12 @@ class ScriptRunner {
  private:
   Step Attach(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> AdmitFlags(Batch& batch, Request& request,
-                                 const commands::ScriptTarget& target, bool out_of_memory);
+                                 const commands::ScriptTarget& target, const MemoryVerdict& memory);
   std::optional<Step> AttemptAsRead(Batch& batch, Request& request,
                                     const commands::ScriptTarget& target, bool out_of_memory);
   Step Log(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> Prepare(Batch& batch, Request& request, commands::Args args,
-                              const commands::ScriptTarget& target, bool out_of_memory);
+                              const commands::ScriptTarget& target, const MemoryVerdict& memory);
   commands::ScriptAdmission AdmissionOf(const Batch& batch, const Request& request,
                                         bool out_of_memory) const;
   std::optional<Step> CountReceivers(Batch& batch, const Request& request, commands::Args args,
@@ -83,7 +83,8 @@ class ScriptRunner {
   std::vector<std::string_view> LoggedArgs(Batch& batch, const Request& request,
                                            commands::Args args,
                                            const commands::ScriptTarget& target,
-                                           std::string_view receivers, bool out_of_memory) const;
+                                           std::string_view receivers, const MemoryVerdict& memory,
+                                           bool follows_write) const;
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;

@@ -55,6 +55,14 @@ bool ChangesSession(const commands::Command* command) {
          command->spec->group == commands::Group::kCluster;
 }
 
+// Returns true if running the queued commands has no effect. A search may advance a cursor.
+bool MayRepeat(const engine::QueuedCommands& queue) {
+  return std::ranges::all_of(queue.commands(), [](const engine::QueuedCommands::Queued& queued) {
+    return queued.command->Is(commands::kReadOnly) &&
+           queued.command->spec->group != commands::Group::kSearch;
+  });
+}
+
 bool Contains(const engine::QueuedCommands& queue, commands::Special special) {
   return std::ranges::any_of(queue.commands(),
                              [special](const engine::QueuedCommands::Queued& queued) {
@@ -184,7 +192,7 @@ Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
   const MemoryVerdict memory =
       grows ? memory_->Reserve(batch, request) : memory_->ReserveExempt(batch, request);
   if (const std::optional<Step> step = memory.StepFor(batch, queue.has_deny_oom())) return *step;
-  if (const auto step = scripts_->PrepareQueued(batch, request, memory.refused())) return *step;
+  if (const auto step = scripts_->PrepareQueued(batch, request, memory)) return *step;
   return Log(batch, request, slow);
 }
 
@@ -195,22 +203,43 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
       return *step;
   }
   if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
-  const StripeLock lock(*keyspace_, queued.Stripes(),
-                        queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
-                        engine::ThreadMayBlock());
+  for (int conflicts = 0;; ++conflicts) {
+    if (const std::optional<Step> step = AttemptReadOnly(batch, request, conflicts)) return *step;
+  }
+}
+
+// Returns nullopt, with the transaction open again, if it has yielded and must be repeated.
+std::optional<Step> TransactionRunner::AttemptReadOnly(Batch& batch, Request& request,
+                                                       int conflicts) {
+  engine::MultiState& queued = batch.session().multi;
+  const MayBlock may_block = engine::ThreadMayBlock();
+  keyspace::YieldingRead lock(*keyspace_, queued.Stripes(),
+                              queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
+                              may_block);
   if (!lock.held()) return Step::kMoveToWorker;
   if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
   // Look for expired keys before running any command. If there are some, EXEC starts over once they
   // are deleted, and commands such as PUBLISH must not run twice.
   keyspace::DueKeys due = reads_->NewDueKeys();
-  const AccessContext access = reads_->Now(&due);
+  AccessContext access = reads_->Now(&due);
   queued.NoteExpired(*keyspace_, access);
   if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
 
-  request.transaction = std::make_unique<engine::Transaction>(batch.session().multi.Take());
-  return batch.Answer(request,
-                      [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
+  if (MayYield(may_block, request.tracked, conflicts) && MayRepeat(queued.queue))
+    lock.Allow(&access);
+  request.transaction = std::make_unique<engine::Transaction>(queued.Take());
+  const size_t begin = batch.outcome.replies.size();
+  const size_t parts = batch.outcome.deferred.parts();
+  const Step step = batch.Answer(
+      request, [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
+  if (!lock.conflicts()) return step;
+  batch.outcome.replies.resize(begin);
+  batch.outcome.deferred.TakeBack(parts);
+  request.state = RequestState::kWaiting;
+  queued.Reopen(std::move(*request.transaction));
+  request.transaction.reset();
+  return std::nullopt;
 }
 
 Step TransactionRunner::Log(Batch& batch, Request& request, bool slow) {
@@ -274,7 +303,8 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
         break;
     }
   }
-  scope.Finish(exec.transaction->queue.has_write() ? access.log_index : 0);
+  if (!keyspace::Conflicts(access))
+    scope.Finish(exec.transaction->queue.has_write() ? access.log_index : 0);
   session.multi.executing = false;
   session.login.EndExec();
 }
@@ -318,9 +348,13 @@ void TransactionRunner::RunAndReply(Batch& batch, const Request& exec,
           const engine::ApplyWatch::Suspension not_logged;
           std::optional<raft::ReplayTimer::Exclusion> not_replayed;
           if (!engine::IsFast(call.command, call.args)) not_replayed.emplace();
-          call.command.Is(commands::kScript)
-              ? scripts_->RunInPlace(batch, exec, call, access, reply)
-              : reads_->Run(batch, call, access, deferred, reply);
+          if (call.command.Is(commands::kScript)) {
+            scripts_->RunInPlace(batch, exec, call, access, reply);
+          } else {
+            commands::LockNextCall(access, call.command, args);
+            if (!keyspace::Conflicts(access)) reads_->Run(batch, call, access, deferred, reply);
+          }
+          if (keyspace::Conflicts(access)) return false;
         }
 
         // The next reply must begin within the room, since nodes compare whether a script has

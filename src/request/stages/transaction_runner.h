@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -56,6 +57,7 @@ class TransactionRunner {
   Step ExecuteWatch(Batch& batch, Request& request);
   Step ExecuteExec(Batch& batch, Request& request);
   Step RunReadOnly(Batch& batch, Request& request);
+  std::optional<Step> AttemptReadOnly(Batch& batch, Request& request, int conflicts);
   Step Log(Batch& batch, Request& request, bool slow);
   void RunAndReply(Batch& batch, const Request& exec,
                    std::span<const engine::TransactionStep> steps,

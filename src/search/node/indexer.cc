@@ -180,6 +180,7 @@ void Indexer::GiveWay() {
   const uint64_t added = queued - std::exchange(seen_queued_, queued);
   // An indexer that is stuck costs one wait, not one for each record.
   if (added == 0 || finished == stuck_finished_) return;
+  const UntimedWait waiting;
   const int64_t begin_ns = SystemClock().MonotonicNs();
   int64_t now_ns = begin_ns;
   // A batch of large documents can take longer than the usual wait.

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/random.h"
 #include "commands/scripting/lua/runtime.h"
 
@@ -451,7 +452,10 @@ InterpreterLease::InterpreterLease(For purpose) KIWI_NO_THREAD_SAFETY_ANALYSIS :
   if (purpose == For::kApply) {
     // A node that cannot run a replicated script must stop, or it would diverge.
     KIWI_CHECK(SharedOne().interpreter.valid(), "ReserveApplyInterpreter has not succeeded");
-    SharedOne().mu.Lock();
+    if (!SharedOne().mu.TryLock()) {
+      const UntimedWait waiting;
+      SharedOne().mu.Lock();
+    }
     interpreter_ = &SharedOne().interpreter;
     return;
   }
