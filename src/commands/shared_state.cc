@@ -139,13 +139,18 @@ std::vector<SharedItem> CaptureItems(const Metadata& metadata) {
   return shared;
 }
 
+void AppendSharedSetting(const keyspace::Setting& setting, std::span<const int64_t> numbers,
+                         std::vector<SharedSetting>* out) {
+  for (size_t i = 0; i < numbers.size(); ++i) out->push_back({setting.NameOf(i), numbers[i]});
+}
+
 SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
   SharedState state;
   state.users = CaptureUsers(keyspace.metadata());
   for (const keyspace::LibraryRef& library : keyspace.scripts().Libraries())
     state.libraries.push_back(library->text);
   for (const keyspace::Setting& setting : keyspace::kSettings)
-    state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
+    AppendSharedSetting(setting, keyspace.GetNumbers(setting), &state.settings);
   state.items = CaptureItems(keyspace.metadata());
   return state;
 }
@@ -174,9 +179,8 @@ keyspace::KeyspaceOptions WithSettings(keyspace::KeyspaceOptions options,
                                        const std::vector<SharedSetting>& settings,
                                        uint64_t feature_level) {
   for (const auto& [name, value] : settings) {
-    const keyspace::Setting* const setting = keyspace::FindSetting(name);
-    if (setting != nullptr && setting->feature_level <= feature_level)
-      options.*setting->value = value;
+    const std::optional<keyspace::SettingNumber> number = keyspace::FindSettingNumber(name);
+    if (number && number->setting->feature_level <= feature_level) number->In(options) = value;
   }
   return options;
 }
@@ -184,8 +188,7 @@ keyspace::KeyspaceOptions WithSettings(keyspace::KeyspaceOptions options,
 std::vector<SharedSetting> NonDefaultSettings(const keyspace::KeyspaceOptions& options) {
   std::vector<SharedSetting> settings;
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    if (!setting.IsDefaultIn(options))
-      settings.push_back({std::string(setting.name), options.*setting.value});
+    if (!setting.IsDefaultIn(options)) AppendSharedSetting(setting, setting.In(options), &settings);
   }
   return settings;
 }
@@ -320,18 +323,22 @@ void ChangeSettings(Context& ctx) {
   wanted.settled = true;
   if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
   for (size_t i = 1; i < ctx.args.size(); i += 2) {
-    const keyspace::Setting* const setting = keyspace::FindSetting(ctx.args[i]);
-    if (setting == nullptr) {
+    const std::optional<keyspace::SettingNumber> number = keyspace::FindSettingNumber(ctx.args[i]);
+    if (!number) {
       return ctx.reply.Error("ERR unknown setting '" + std::string(UpToNul(ctx.args[i])) + "'");
     }
+    const keyspace::Setting* const setting = number->setting;
     if (const uint64_t level = ctx.db.access().feature_level; setting->feature_level > level)
       return ctx.reply.Error(FeatureLevelError(setting->name, setting->feature_level, level));
-    if (!IntArg(ctx, ctx.args[i + 1], &(wanted.*setting->value))) return;
+    if (!IntArg(ctx, ctx.args[i + 1], &number->In(wanted))) return;
   }
   if (ctx.keyspace.slots().sharded() && !wanted.evictable_databases().all())
     return ctx.reply.Error("ERR " + std::string(kShardsEvictEverywhere));
-  if (const std::string error = keyspace::EvictDatabasesError(wanted); !error.empty())
-    return ctx.reply.Error("ERR " + error);
+  for (const std::string& error :
+       {keyspace::EvictDatabasesError(wanted),
+        keyspace::DatabaseLimitsError(wanted, ctx.keyspace.slots().sharded())}) {
+    if (!error.empty()) return ctx.reply.Error("ERR " + error);
+  }
   const Status changed = ctx.keyspace.ChangeSettings(wanted);
   if (!changed.ok()) return ctx.reply.Error("ERR " + std::string(changed.message()));
   WarnOfUnprotectedKeys(ctx.keyspace, evictable);

@@ -8,6 +8,7 @@
 #include <iterator>
 
 #include "base/log.h"
+#include "config/agreement.h"
 #include "config/container.h"
 #include "config/environment.h"
 #include "config/rewrite.h"
@@ -75,6 +76,7 @@ Config::Config() {
   const auto defaults = DefaultValues();
   values_.assign(defaults.begin(), defaults.end());
   configured_.resize(Options().size());
+  derived_.resize(Options().size());
   places_.resize(Options().size());
   origin_ = kCommandLine;
 }
@@ -143,6 +145,7 @@ std::unique_ptr<Config> Config::ReadSources(std::string_view text, const std::st
   for (size_t i = 0; i < Options().size(); ++i) {
     const bool derived = config->values_[i].number != DefaultValues()[i].number;
     if (!config->places_[i].empty() || derived) config->configured_[i] = config->values_[i];
+    if (config->places_[i].empty()) config->derived_[i] = config->values_[i].text;
   }
   config->overrides_.assign(overrides.begin(), overrides.end());
   config->variables_.assign(variables.begin(), variables.end());
@@ -225,9 +228,9 @@ std::vector<Value> Config::ValuesInForce() const {
     MutexLock lock(mu_);
     values = values_;
   }
-  for (const auto& [name, number] : in_force_()) {
+  for (const auto& [name, numbers] : in_force_()) {
     const size_t option = IndexOf(name);
-    auto value = ParseNumber(Options()[option], number);
+    auto value = ParseNumbers(Options()[option], numbers);
     if (value.ok()) values[option] = std::move(value).value();
   }
   return values;
@@ -254,6 +257,27 @@ std::vector<std::pair<std::string, std::string>> Config::List() const {
     if (!Options()[i].alias.empty()) list.emplace_back(Options()[i].alias, shown);
   }
   return list;
+}
+
+std::vector<std::pair<std::string_view, std::optional<std::string>>> Config::ListUniform() const {
+  const InForce::result_type replicated = in_force_();
+  std::vector<std::pair<std::string_view, std::optional<std::string>>> list;
+  MutexLock lock(mu_);
+  for (size_t i = 0; i < Options().size(); ++i) {
+    const std::string& text = values_[i].text;
+    if (text == DefaultValues()[i].text || AgreementOf(Options()[i]) != Agreement::kUniform)
+      continue;
+    const std::string_view name = Options()[i].shown_name();
+    if (std::ranges::count(replicated, name, &InForce::result_type::value_type::first) != 0)
+      continue;
+    list.emplace_back(name, text == derived_[i] ? std::nullopt : std::optional(text));
+  }
+  return list;
+}
+
+void Config::MarkDerived(std::string_view name) {
+  MutexLock lock(mu_);
+  derived_[IndexOf(name)] = values_[IndexOf(name)].text;
 }
 
 std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* touched,

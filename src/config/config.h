@@ -119,7 +119,8 @@ class Config {
   // returns the cluster's current values by name. Find, List, Set and Rewrite use those values,
   // whereas Read still returns the values from startup or from this node's last Set. Set calls
   // `change` whenever it sets a replicated option.
-  using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
+  using Numbers = std::vector<int64_t>;  // See Value::numbers.
+  using InForce = std::function<std::vector<std::pair<std::string_view, Numbers>>()>;
   void BindReplicated(InForce in_force, Listener change) {
     in_force_ = std::move(in_force);
     change_replicated_ = std::move(change);
@@ -141,6 +142,11 @@ class Config {
   std::optional<std::string> Find(std::string_view spelling) const;
   // Returns the names and values of all options and aliases, as CONFIG GET shows them.
   std::vector<std::pair<std::string, std::string>> List() const;
+  // Returns the local options that should be equal on all nodes (agreement.h), except those that
+  // have the table's default. The value is nullopt if this node has derived it, as from its memory.
+  std::vector<std::pair<std::string_view, std::optional<std::string>>> ListUniform() const;
+  // Records that the option's present value follows from this machine.
+  void MarkDerived(std::string_view name);
   // Implements CONFIG SET. An immutable option may only be set to its current value. With
   // MayBlock::kNo, returns an error instead of waiting for another Set or a Rewrite.
   std::optional<SetError> Set(NameValues pairs, MayBlock may_block = MayBlock::kYes);
@@ -191,7 +197,8 @@ class Config {
 
   mutable Mutex mu_;  // Never held while a listener runs.
   std::vector<Value> values_ KIWI_GUARDED_BY(mu_);
-  std::vector<std::optional<Value>> configured_ KIWI_GUARDED_BY(mu_);  // See Configured.
+  std::vector<std::optional<Value>> configured_ KIWI_GUARDED_BY(mu_);     // See Configured.
+  std::vector<std::optional<std::string>> derived_ KIWI_GUARDED_BY(mu_);  // See ListUniform.
   // Where each option was last set; see Loader::places.
   std::vector<std::string> places_ KIWI_GUARDED_BY(mu_);
   std::string origin_ KIWI_GUARDED_BY(mu_);  // The file's path, or kCommandLine.

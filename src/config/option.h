@@ -12,6 +12,8 @@
 // dependency.
 #pragma once
 
+#include <algorithm>
+#include <array>
 #include <cstdint>
 #include <limits>
 #include <string>
@@ -34,6 +36,7 @@ enum class OptionType : uint8_t {
   kIntegers,        // three integers from min to max, in ascending order
   kEvents,          // letters of kEventClasses
   kDatabases,       // all, or numbers up to kListedDatabaseMax that commas separate
+  kDatabaseSizes,   // pairs of a database and a memory size, as in 1:2gb,3:100mb
   kPercentiles,     // numbers from 0 to 100
   kSavePoints,      // pairs of seconds and changes
   kLines,           // text; the option is repeatable, and each occurrence adds a line
@@ -75,6 +78,8 @@ inline constexpr std::string_view kEventClasses = "g$lshzxetdKEmnocaSTIV";
 
 // A list of databases is stored as a non-negative bit mask, in which 0 stands for all databases.
 inline constexpr int kListedDatabaseMax = 62;
+// The bytes for each database; 0 for one that the option does not name.
+using DatabaseSizes = std::array<int64_t, kListedDatabaseMax + 1>;
 
 // The client-output-buffer-limit of one class of clients. 0 means no limit.
 struct OutputLimit {
@@ -95,6 +100,10 @@ struct Value {
   int64_t number = 0;
   std::vector<std::string> words = {};  // For the types with several words or lines.
   OutputLimits limits = {};             // For kOutputLimits.
+  std::vector<int64_t> sizes = {};      // For kDatabaseSizes: all elements of DatabaseSizes.
+
+  // Returns the value of a replicated option: its sizes, or else its one number.
+  std::vector<int64_t> numbers() const { return sizes.empty() ? std::vector{number} : sizes; }
 };
 
 // Points to the variable that an option sets. A numeric, bool or enum variable receives
@@ -115,6 +124,8 @@ struct Field {
       variable = value.words;
     } else if constexpr (std::is_same_v<T, OutputLimits>) {
       variable = value.limits;
+    } else if constexpr (std::is_same_v<T, DatabaseSizes>) {
+      std::ranges::copy(value.sizes, variable.begin());
     } else {
       variable = static_cast<T>(value.number);
     }

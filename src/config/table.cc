@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <bitset>
 #include <cctype>
 #include <iterator>
 #include <sstream>
@@ -142,6 +143,35 @@ Result<Value> ParseDatabases(const std::string& word) {
     mask |= int64_t{1} << db;
   }
   return DatabasesValue(mask);
+}
+
+Value DatabaseSizesValue(std::span<const int64_t> sizes) {
+  std::vector<std::string> pairs;
+  for (size_t db = 0; db < sizes.size(); ++db) {
+    if (sizes[db] != 0) pairs.push_back(fmt::format("{}:{}", db, sizes[db]));
+  }
+  return {.text = fmt::to_string(fmt::join(pairs, ",")), .sizes = {sizes.begin(), sizes.end()}};
+}
+
+Result<Value> ParseDatabaseSizes(const OptionSpec& row, const std::string& word) {
+  DatabaseSizes sizes{};
+  std::bitset<kListedDatabaseMax + 1> named;
+  std::istringstream list(word.empty() ? "" : word + ",");
+  for (std::string item; std::getline(list, item, ',');) {
+    const size_t colon = item.find(':');
+    const Result<Value> size = ParseBytes(row, item.substr(colon + 1));
+    uint64_t db = 0;
+    if (colon == std::string::npos || !size.ok() || !ParseUint64(item.substr(0, colon), &db) ||
+        db > kListedDatabaseMax) {
+      return Bad(fmt::format(
+          "argument must be a list such as 1:2gb,3:100mb of databases up to {} and their sizes",
+          kListedDatabaseMax));
+    }
+    if (named[db]) return Bad(fmt::format("argument names database {} twice", db));
+    named.set(db);
+    sizes[db] = size->number;
+  }
+  return DatabaseSizesValue(sizes);
 }
 
 Result<Value> ParseEvents(const std::string& word) {
@@ -325,6 +355,8 @@ Result<Value> ParseByType(const OptionSpec& row, std::span<const std::string> wo
       return ParseEvents(word);
     case OptionType::kDatabases:
       return ParseDatabases(word);
+    case OptionType::kDatabaseSizes:
+      return ParseDatabaseSizes(row, word);
     default:
       if (word.size() > kMaxStringBytes) {
         return Bad(fmt::format("argument must have at most {} bytes", kMaxStringBytes));
@@ -523,6 +555,9 @@ std::string DescribeAllowed(const OptionSpec& row) {
       return "letters from Ag$lshzxeKEtmdnocaSTIV";
     case OptionType::kDatabases:
       return fmt::format("all, or comma-separated numbers up to {}", kListedDatabaseMax);
+    case OptionType::kDatabaseSizes:
+      return fmt::format("comma-separated pairs such as 1:2gb, for databases up to {}",
+                         kListedDatabaseMax);
     case OptionType::kPercentiles:
       return "numbers from 0 to 100";
     case OptionType::kSavePoints:
@@ -609,6 +644,11 @@ Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {
   return ParseValueText(row, std::to_string(number), /*verbatim=*/true, {});
 }
 
+Result<Value> ParseNumbers(const OptionSpec& row, std::span<const int64_t> numbers) {
+  if (row.type == OptionType::kDatabaseSizes) return DatabaseSizesValue(numbers);
+  return ParseNumber(row, numbers.front());
+}
+
 Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current) {
   if (!verbatim && HasNoBreakSpaceAtEdge(text)) {
@@ -658,6 +698,12 @@ std::string FormatNumber(const OptionSpec& row, int64_t number) {
   const Result<Value> value = ParseNumber(row, number);
   if (!value.ok()) return std::to_string(number);
   return value->text.empty() ? std::string(kEmptyValue) : value->text;
+}
+
+std::string FormatNumbers(const OptionSpec& row, std::span<const int64_t> numbers) {
+  if (row.type != OptionType::kDatabaseSizes) return FormatNumber(row, numbers.front());
+  const std::string text = DatabaseSizesValue(numbers).text;
+  return text.empty() ? std::string(kEmptyValue) : text;
 }
 
 Value LinesValue(std::vector<std::string> lines) {

@@ -128,6 +128,8 @@ Result<Value> ParseArguments(const OptionSpec& row, std::span<const std::string>
 // Converts `number` to a Value for this option (see Value::number). Returns an error if the option
 // does not allow that number.
 Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
+// Works like ParseNumber for the result of Value::numbers.
+Result<Value> ParseNumbers(const OptionSpec& row, std::span<const int64_t> numbers);
 // Parses a secret from a file or an environment variable. Quotes have no special meaning. Trailing
 // line breaks are removed from a single value, and a list goes to ParseSecretList. Errors never
 // quote `text`.
@@ -135,6 +137,8 @@ Result<Value> ParseSecret(const OptionSpec& row, const std::string& text);
 
 // Returns a Value::number as an operator would write it, such as 50mb, allkeys-lru or "".
 std::string FormatNumber(const OptionSpec& row, int64_t number);
+// Works like FormatNumber for the result of Value::numbers.
+std::string FormatNumbers(const OptionSpec& row, std::span<const int64_t> numbers);
 // Builds the Value of a kLines option from its lines.
 Value LinesValue(std::vector<std::string> lines);
 // Returns the words of a value, quoted as needed for a configuration file. An empty value yields no

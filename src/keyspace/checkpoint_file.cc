@@ -22,7 +22,7 @@ namespace {
 constexpr std::string_view kMagic = "KIWICKPT";
 
 struct StoredSetting {
-  std::string_view name;
+  std::string name;
   int64_t value = 0;
   static auto Fields(auto& s) { return std::tie(s.name, s.value); }
 };
@@ -35,7 +35,9 @@ std::string EncodeMeta(const StoredMeta& meta) {
   PutFixed(&out, meta.id);
   std::vector<StoredSetting> settings;
   for (const Setting& s : kSettings) {
-    if (!s.IsOmittedFrom(meta.options)) settings.push_back({s.name, meta.options.*s.value});
+    if (s.IsOmittedFrom(meta.options)) continue;
+    const std::span<const int64_t> numbers = s.In(meta.options);
+    for (size_t i = 0; i < numbers.size(); ++i) settings.push_back({s.NameOf(i), numbers[i]});
   }
   return out + Encode(settings) + Encode(meta);
 }
@@ -57,12 +59,12 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   }
   // A setting that is missing from this list keeps its default.
   for (const auto& [name, value] : settings) {
-    const Setting* const setting = FindSetting(name);
-    if (setting == nullptr) {
-      return {StatusCode::kSerialization, "this build does not know the setting " +
-                                              std::string(name) + "; a newer one wrote it"};
+    const std::optional<SettingNumber> number = FindSettingNumber(name);
+    if (!number) {
+      return {StatusCode::kSerialization,
+              "this build does not know the setting " + name + "; a newer one wrote it"};
     }
-    meta->options.*setting->value = value;
+    number->In(meta->options) = value;
   }
   return {};
 }

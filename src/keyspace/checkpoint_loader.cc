@@ -99,7 +99,11 @@ void CheckpointLoader::Adopt() {
 
 void CheckpointLoader::EmptyDatabases() {
   const StoredMeta& meta = file_.meta();
-  impl_.databases.clear();
+  std::vector<std::shared_ptr<Database>> dropped;
+  {
+    MutexLock lock(impl_.layout_mu);
+    dropped.swap(impl_.databases);
+  }
   impl_.MakeDatabases(std::max(meta.databases.size(), static_cast<size_t>(meta.options.databases)));
 }
 

@@ -32,7 +32,7 @@ void DbStripe::AddBytes(uint16_t slot, int64_t delta) {
 }
 
 void DbStripe::AddBytes(int64_t delta) {
-  bytes_ += delta;
+  bytes_.Add(delta);
   // The stripe's lock allows only one writer, so no atomic add is needed.
   shared_.bytes->store(shared_.bytes->load(std::memory_order_relaxed) + delta,
                        std::memory_order_relaxed);
@@ -80,7 +80,7 @@ void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
   leaf = slot_table.Insert(hash, object);
   AddBytes(slot, grown + bytes_of(leaf) +
                      static_cast<int64_t>(slot_table.directory_bytes() + object->memory_bytes()));
-  ++count_;
+  count_.Add(1);
   if (object->has_expiry()) ExpiryChanged(*leaf, slot, kNoExpiry, object->expire_at_ms());
   TrackFields(*leaf, slot, *object);
 }
@@ -96,7 +96,7 @@ Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   AddBytes(slot, static_cast<int64_t>(leaf->memory_bytes()) - before -
                      static_cast<int64_t>(object->memory_bytes()));
   if (object->cold()) AddColdBytes(-ColdBytesOf(*object));
-  --count_;
+  count_.Add(-1);
   return object;
 }
 
@@ -132,12 +132,12 @@ void DbStripe::LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms) {
 
 void DbStripe::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms) {
   if (from_ms != kNoExpiry) {
-    --expiring_;
+    expiring_.Add(-1);
     --At(slot).expiring;
     expiry_sum_ -= from_ms;
   }
   if (to_ms == kNoExpiry) return;
-  ++expiring_;
+  expiring_.Add(1);
   ++At(slot).expiring;
   expiry_sum_ += to_ms;
   LowerDue(leaf, slot, to_ms);
@@ -153,7 +153,7 @@ bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
     bytes += static_cast<int64_t>(object.memory_bytes());
     if (object.has_expiry()) ExpiryChanged(*leaf, slot, kNoExpiry, object.expire_at_ms());
   }
-  count_ += leaf->count();
+  count_.Add(static_cast<int64_t>(leaf->count()));
   AddBytes(slot, bytes);
   return true;
 }
@@ -164,7 +164,7 @@ void DbStripe::MoveTo(const Shared& shared) {
 }
 
 uint64_t DbStripe::Count(bool expiring, const SlotMask& without) const {
-  if (without.none()) return expiring ? expiring_ : count_;
+  if (without.none()) return (expiring ? expiring_ : count_).get();
   if (without.all()) return 0;
   uint64_t keys = 0;
   for (size_t slot = 0; slot < kSlotsPerStripe; ++slot) {
@@ -237,7 +237,7 @@ const Object* DbStripe::Nth(uint64_t n, const SlotMask& without) const {
 
 void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
                           std::vector<const Object*>* out) const {
-  if (expiring_ + expiring_hashes_ == 0) return;
+  if (expiring() + expiring_hashes_ == 0) return;
   const uint32_t now_units = DueUnits(now_ms);
   for (size_t slot = 0; slot < kSlotsPerStripe; ++slot) {
     const std::atomic_ref due(At(slot).due);

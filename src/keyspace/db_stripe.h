@@ -87,12 +87,13 @@ class DbStripe {
   void MoveTo(const Shared& shared);
 
   // --- reads ---
-  uint64_t count() const { return count_; }
-  uint64_t expiring() const { return expiring_; }
+  // count(), expiring() and bytes() need no lock.
+  uint64_t count() const { return count_.get(); }
+  uint64_t expiring() const { return expiring_.get(); }
   uint64_t expiring_hashes() const { return expiring_hashes_; }  // hashes with expiring fields
   // Sum of the expiry times, for averages.
   __int128 expiry_sum() const { return expiry_sum_; }
-  int64_t bytes() const { return bytes_; }
+  int64_t bytes() const { return bytes_.get(); }
   int64_t cold_bytes() const { return cold_bytes_; }  // The sum of ColdBytesOf (tier/stub.h).
   int64_t bytes(uint16_t slot) const { return At(slot).bytes; }
   uint64_t expiring(uint16_t slot) const { return At(slot).expiring; }
@@ -114,6 +115,20 @@ class DbStripe {
               FunctionRef<void(const Object&)> visit) const;
 
  private:
+  // A number that any thread may read. The stripe's lock allows only one writer, so no atomic add
+  // is needed.
+  template <typename T>
+  class Tally {
+   public:
+    T get() const { return value_.load(std::memory_order_relaxed); }
+    void Add(int64_t delta) {
+      value_.store(get() + static_cast<T>(delta), std::memory_order_relaxed);
+    }
+
+   private:
+    std::atomic<T> value_{0};
+  };
+
   struct Slot {
     SlotTable table;
     int64_t bytes = 0;
@@ -136,11 +151,11 @@ class DbStripe {
 
   Shared shared_;
   const uint32_t db_;
-  uint64_t count_ = 0;
-  uint64_t expiring_ = 0;
+  Tally<uint64_t> count_;
+  Tally<uint64_t> expiring_;
+  Tally<int64_t> bytes_;
   uint64_t expiring_hashes_ = 0;
   __int128 expiry_sum_ = 0;
-  int64_t bytes_ = 0;
   std::atomic<int64_t> cold_bytes_{0};
   // The first element stays empty, and stands for every slot that has never held a key. So a small
   // database pays only for the slots that it uses.

@@ -3,6 +3,9 @@
 #include <algorithm>
 #include <bit>
 
+#include "base/numbers.h"
+#include "keyspace/feature_level.h"
+
 namespace kiwi::keyspace {
 namespace {
 namespace rows {
@@ -86,6 +89,13 @@ constexpr Setting kAll[] = {
          "Share of maxmemory for all databases that maxmemory-evict-databases leaves out. Above "
          "it, commands that need more memory are refused in these databases. Equal on all nodes."),
      /*level=*/3},
+    {&KeyspaceOptions::maxmemory_per_database,
+     Row(OptionType::kDatabaseSizes, "storage.maxmemory-per-database", {}, "", kRedis | kMutable,
+         "Memory limits of single databases, such as 1:2gb,3:100mb. Above its limit, a database "
+         "loses its own keys by maxmemory-policy, or refuses commands that need more memory if it "
+         "may evict none; empty: no limits. In cluster mode, the limit of database 0 applies to "
+         "each shard. Equal on all nodes."),
+     kLevelOfVersion14},
     {&KeyspaceOptions::maxmemory_samples,
      Int("storage.maxmemory-samples", {}, kFromField, 1, 1000, kRedis | kMutable,
          "Number of keys sampled for each eviction. Higher values are more accurate but use more "
@@ -126,6 +136,35 @@ constexpr Setting kAll[] = {
 
 constexpr std::span<const Setting> kSettings = rows::kAll;
 
+uint64_t KeyspaceOptions::limited_databases() const {
+  uint64_t mask = 0;
+  for (size_t db = 0; db < maxmemory_per_database.size(); ++db) {
+    if (maxmemory_per_database[db] != 0) mask |= uint64_t{1} << db;
+  }
+  return mask;
+}
+
+std::string Setting::NameOf(size_t index) const {
+  return std::string(name) + (value != nullptr ? "" : ":" + std::to_string(index));
+}
+
+void Setting::AppendArguments(std::span<const int64_t> numbers,
+                              std::vector<std::string>* args) const {
+  for (size_t i = 0; i < numbers.size(); ++i)
+    args->insert(args->end(), {NameOf(i), std::to_string(numbers[i])});
+}
+
+std::optional<SettingNumber> FindSettingNumber(std::string_view name) {
+  const size_t colon = name.find(':');
+  const bool indexed = colon != std::string_view::npos;
+  const Setting* const setting = FindSetting(name.substr(0, colon));
+  if (setting == nullptr || indexed != (setting->sizes != nullptr)) return std::nullopt;
+  uint64_t db = 0;
+  if (indexed && (!ParseUint64(name.substr(colon + 1), &db) || db > config::kListedDatabaseMax))
+    return std::nullopt;
+  return SettingNumber{setting, db};
+}
+
 const Setting* FindSetting(std::string_view name) {
   const auto found = std::ranges::find(kSettings, name, &Setting::name);
   return found != kSettings.end() ? &*found : nullptr;
@@ -133,8 +172,11 @@ const Setting* FindSetting(std::string_view name) {
 
 config::Rows SettingRows(KeyspaceOptions& options) {
   config::Rows all;
-  for (const Setting& setting : kSettings)
-    all.emplace_back(setting.row).field = &(options.*setting.value);
+  for (const Setting& setting : kSettings) {
+    all.emplace_back(setting.row).field = setting.value != nullptr
+                                              ? config::Field(&(options.*setting.value))
+                                              : config::Field(&(options.*setting.sizes));
+  }
   return all;
 }
 
@@ -144,6 +186,15 @@ std::string EvictDatabasesError(const KeyspaceOptions& options) {
   if (options.evictable_databases().all() || highest < options.databases) return {};
   return "maxmemory-evict-databases names database " + std::to_string(highest) +
          ", which does not exist with databases " + std::to_string(options.databases);
+}
+
+std::string DatabaseLimitsError(const KeyspaceOptions& options, bool cluster_mode) {
+  const int highest = 63 - std::countl_zero(options.limited_databases());
+  if (highest < (cluster_mode ? 1 : options.databases)) return {};
+  return "maxmemory-per-database names database " + std::to_string(highest) +
+         (cluster_mode
+              ? ", but cluster mode has only database 0"
+              : ", which does not exist with databases " + std::to_string(options.databases));
 }
 
 uint64_t RequiredFeatureLevel(const KeyspaceOptions& options) {
@@ -158,7 +209,7 @@ KeyspaceOptions InitialSettings(const KeyspaceOptions& configured, uint64_t feat
   const KeyspaceOptions defaults;
   KeyspaceOptions initial = configured;
   for (const Setting& setting : kSettings) {
-    if (setting.feature_level > feature_level) initial.*setting.value = defaults.*setting.value;
+    if (setting.feature_level > feature_level) setting.Copy(defaults, &initial);
   }
   if (initial.maxmemory_evict_databases != configured.maxmemory_evict_databases)
     initial.maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);

@@ -7,11 +7,14 @@
 // its default must give the earlier behaviour: below that level, the setting keeps its default.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <limits>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "config/option.h"
 #include "keyspace/access.h"
@@ -96,6 +99,7 @@ struct KeyspaceOptions {
   int64_t maxmemory_policy = static_cast<int64_t>(EvictionPolicy::kNoEviction);
   int64_t maxmemory_evict_databases = 0;  // DatabaseSet::mask
   int64_t maxmemory_protected_percent = 100;
+  config::DatabaseSizes maxmemory_per_database = {};
   int64_t maxmemory_samples = 5;
   int64_t lfu_log_factor = 10;
   int64_t lfu_decay_time = 1;
@@ -112,11 +116,15 @@ struct KeyspaceOptions {
   EvictionPolicy eviction_policy() const { return static_cast<EvictionPolicy>(maxmemory_policy); }
   // The other databases are protected: they never lose a key to eviction.
   DatabaseSet evictable_databases() const { return {maxmemory_evict_databases}; }
+  // Returns a mask in which bit i is set if maxmemory-per-database limits database i.
+  uint64_t limited_databases() const;
   FrequencyScale frequency_scale() const {
     return {.log_factor = lfu_log_factor, .decay_minutes = lfu_decay_time};
   }
 };
 
+// A setting is one number, or one for each database. The log and the checkpoints store each number
+// under a name of its own.
 struct Setting {
   constexpr Setting(int64_t KeyspaceOptions::* field, const config::OptionSpec& option,
                     uint64_t level = 0)
@@ -127,9 +135,33 @@ struct Setting {
         row(option),
         feature_level(level) {}
 
-  bool IsDefaultIn(const KeyspaceOptions& options) const {
-    return options.*value == KeyspaceOptions().*value;
+  constexpr Setting(config::DatabaseSizes KeyspaceOptions::* field,
+                    const config::OptionSpec& option, uint64_t level)
+      : name(option.shown_name()),
+        sizes(field),
+        min(option.min),
+        max(option.max),
+        row(option),
+        feature_level(level) {}
+
+  // Returns the setting's numbers.
+  std::span<int64_t> In(KeyspaceOptions& options) const {
+    return value != nullptr ? std::span(&(options.*value), 1) : std::span<int64_t>(options.*sizes);
   }
+  std::span<const int64_t> In(const KeyspaceOptions& options) const {
+    return In(const_cast<KeyspaceOptions&>(options));
+  }
+  // Returns the name under which the number with this index is stored.
+  std::string NameOf(size_t index) const;
+  // Appends the name and the value of each number, as _config takes them.
+  void AppendArguments(std::span<const int64_t> numbers, std::vector<std::string>* args) const;
+  void Copy(const KeyspaceOptions& from, KeyspaceOptions* to) const {
+    std::ranges::copy(In(from), In(*to).begin());
+  }
+  bool IsEqualIn(const KeyspaceOptions& a, const KeyspaceOptions& b) const {
+    return std::ranges::equal(In(a), In(b));
+  }
+  bool IsDefaultIn(const KeyspaceOptions& options) const { return IsEqualIn(options, {}); }
   // Returns true if checkpoints and digests must leave the setting out, so that they equal those of
   // a build that lacks it.
   bool IsOmittedFrom(const KeyspaceOptions& options) const {
@@ -137,7 +169,8 @@ struct Setting {
   }
 
   std::string_view name;
-  int64_t KeyspaceOptions::* value;
+  int64_t KeyspaceOptions::* value = nullptr;  // Exactly one of the two is set.
+  config::DatabaseSizes KeyspaceOptions::* sizes = nullptr;
   int64_t min;
   int64_t max;
   config::OptionSpec row;
@@ -148,10 +181,22 @@ extern const std::span<const Setting> kSettings;
 
 // Returns null for an unknown name.
 const Setting* FindSetting(std::string_view name);
+
+struct SettingNumber {
+  int64_t& In(KeyspaceOptions& options) const { return setting->In(options)[index]; }
+
+  const Setting* setting;
+  size_t index;
+};
+// Takes a result of Setting::NameOf. Returns nullopt for an unknown name.
+std::optional<SettingNumber> FindSettingNumber(std::string_view name);
+
 config::Rows SettingRows(KeyspaceOptions& options);
 
 // Returns the reason if maxmemory-evict-databases names a database that does not exist, or else "".
 std::string EvictDatabasesError(const KeyspaceOptions& options);
+// Returns the same for maxmemory-per-database. In `cluster_mode`, only database 0 exists.
+std::string DatabaseLimitsError(const KeyspaceOptions& options, bool cluster_mode);
 
 // Returns the lowest feature level at which a cluster can have these settings; 0: any.
 uint64_t RequiredFeatureLevel(const KeyspaceOptions& options);

@@ -77,6 +77,16 @@ std::string SetFailed(std::string_view name, std::string_view reason) {
          "') - " + std::string(reason);
 }
 
+// The limits of the databases protect them from each other, so only a user of all databases may
+// change them.
+void FindConfiguredDatabases(Args args, std::vector<int>* positions) {
+  for (size_t i = 2; i < args.size(); i += 2) {
+    const std::optional<size_t> option = config::FindOption(args[i]);
+    if (option && config::Options()[*option].type == config::OptionType::kDatabaseSizes)
+      positions->push_back(kUnnamedKeys);
+  }
+}
+
 void ConfigSet(Context& ctx) {
   if (ctx.args.size() % 2 != 0) return ctx.reply.Error(kSyntaxError);
   std::vector<std::pair<std::string_view, std::string_view>> options;
@@ -146,7 +156,8 @@ constexpr CommandSpec kConfigSubcommands[] = {
          {.tips = kTipsForAllNodes,
           .special = Special::kConfigSet,
           .redact = redact::ConfigSet,
-          .audited = {2, -1, 2}}),
+          .audited = {2, -1, 2},
+          .find_databases = FindConfiguredDatabases}),
 };
 
 void Time(Context& ctx) {

@@ -495,6 +495,11 @@ std::vector<Conflict> FindFeatureConflicts(std::span<const config::Value> values
       !error.empty())
     conflicts.push_back(
         {"maxmemory-evict-databases", std::move(error), "lower numbers", "databases"});
+  if (std::string error =
+          keyspace::DatabaseLimitsError(read(keyspace::SettingRows), member.cluster_enabled);
+      !error.empty())
+    conflicts.push_back({"maxmemory-per-database", std::move(error), "lower numbers",
+                         member.cluster_enabled ? "cluster-enabled" : "databases"});
   for (const std::vector<Conflict>& found : {
            FindTlsConflicts(values),
            FindPasswordConflicts(values),

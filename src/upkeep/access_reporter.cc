@@ -24,9 +24,8 @@ AccessReporter::AccessReporter(keyspace::Keyspace* keyspace, const request::Read
 }
 
 void AccessReporter::Tick() {
-  const auto limit = static_cast<uint64_t>(keyspace_.Get(&keyspace::KeyspaceOptions::maxmemory));
   std::set<raft::NodeId> receivers;
-  if (evictor_.enabled() && keyspace_.charged_bytes() > limit / 2) receivers = peers_.connected();
+  if (evictor_.HalfFull()) receivers = peers_.connected();
   const auto keys = keyspace_.first_reads().Take(receivers.empty() ? 0 : kReportBytes);
   if (keys.empty()) return;
   for (const raft::NodeId peer : receivers) {

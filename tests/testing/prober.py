@@ -34,7 +34,8 @@ NO_ANSWER = RespError("no answer")
 NO_ACCESS = ("NOAUTH", "WRONGPASS", "NOPERM")
 # These refusals leave a node available, provided that it names the condition.
 EXCUSES = {"maxmemory": "OOM", "read-only": "READONLY", "paused": NO_ANSWER, "maxclients": "ERR max number of clients",
-           "overloaded": ("TRYAGAIN the circuit breaker", NO_ANSWER), "migration-stuck": "TRYAGAIN A hash slot"}
+           "overloaded": ("TRYAGAIN the circuit breaker", NO_ANSWER), "migration-stuck": "TRYAGAIN A hash slot",
+           "database-full": "OOM"}
 
 SPARE_READS = {"disk-stalled", "disputed", "log-full", "storage-failed", "too-few-replicas", "writes-stalled"}
 

@@ -61,8 +61,7 @@ Status ChangeSettings(engine::Engine& engine, const config::Config& changed) {
   const KeyspaceOptions wanted = changed.Read(keyspace::SettingRows);
   std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
-    if (!changed.IsBeingSet(setting.name)) continue;
-    args.insert(args.end(), {std::string(setting.name), std::to_string(wanted.*setting.value)});
+    if (changed.IsBeingSet(setting.name)) setting.AppendArguments(setting.In(wanted), &args);
   }
   return engine::ExecuteInternalChange(engine.node(), args);
 }
@@ -167,8 +166,9 @@ struct ClusterConfig::SettingsView {
   // Two nodes agree on how to evict only if they protect the same databases.
   bool Agrees(const KeyspaceOptions& other, const Setting& setting) const {
     const bool evicts = setting.value == &KeyspaceOptions::maxmemory ||
-                        setting.value == &KeyspaceOptions::maxmemory_policy;
-    return other.*setting.value == configured.*setting.value &&
+                        setting.value == &KeyspaceOptions::maxmemory_policy ||
+                        setting.sizes == &KeyspaceOptions::maxmemory_per_database;
+    return setting.IsEqualIn(other, configured) &&
            (!evicts || other.maxmemory_evict_databases == configured.maxmemory_evict_databases);
   }
   // Returns the voters that are not known to have this node's value of the setting.
@@ -181,7 +181,7 @@ struct ClusterConfig::SettingsView {
   }
   bool AllStartedWithIt(const Setting& setting) const {
     return std::ranges::all_of(voters, [&](const auto& voter) {
-      return voter.second && voter.second->at_start.*setting.value == configured.*setting.value;
+      return voter.second && setting.IsEqualIn(voter.second->at_start, configured);
     });
   }
 };
@@ -203,8 +203,8 @@ std::vector<std::string> SettingsWriteOf(const commands::Command& command, comma
     const Setting* const setting = keyspace::FindSetting(row.shown_name());
     if (setting == nullptr || setting->value == &KeyspaceOptions::databases) return {};
     const auto value = config::ParseValueText(row, args[i + 1], /*verbatim=*/true, {});
-    if (!value.ok() || std::ranges::count(write, setting->name) != 0) return {};
-    write.insert(write.end(), {std::string(setting->name), std::to_string(value->number)});
+    if (!value.ok() || std::ranges::count(write, setting->NameOf(0)) != 0) return {};
+    setting->AppendArguments(value->numbers(), &write);
   }
   return write;
 }
@@ -223,7 +223,7 @@ void ClusterConfig::Bind() {
   const auto in_force = [this] {
     config::Config::InForce::result_type values;
     for (const Setting& setting : keyspace::kSettings)
-      values.emplace_back(setting.name, engine_.keyspace().Get(setting.value));
+      values.emplace_back(setting.name, engine_.keyspace().GetNumbers(setting));
     return values;
   };
   config_.BindReplicated(in_force, [this](const config::Config& changed) -> Status {
@@ -487,7 +487,8 @@ std::string ClusterConfig::DescribePendingUsers() const {
 KeyspaceOptions ClusterConfig::ReadConfiguredSettings() const {
   KeyspaceOptions options;
   for (const Setting& setting : keyspace::kSettings) {
-    if (const auto value = config_.Configured(setting.name)) options.*setting.value = value->number;
+    if (const auto value = config_.Configured(setting.name))
+      std::ranges::copy(value->numbers(), setting.In(options).begin());
   }
   return options;
 }
@@ -542,20 +543,20 @@ std::optional<ClusterConfig::SettingsChange> ClusterConfig::PlanChange(
   bool any = false;
   std::vector<std::string> write;
   const auto consider = [&](const Setting& setting) {
-    const int64_t value = view.configured.*setting.value;
-    if (value == agreed.*setting.value || !view.Disagreeing(setting).empty()) return;
+    if (setting.IsEqualIn(view.configured, agreed) || !view.Disagreeing(setting).empty()) return;
     // A derived default yields to a CONFIG SET.
     const bool derived = setting.value == &KeyspaceOptions::apply_growth_limit ||
                          config_.Configured(setting.name).has_value();
-    const bool yields = derived && !config_.IsExplicit(setting.name) &&
-                        view.in_force.*setting.value != agreed.*setting.value;
+    const bool yields =
+        derived && !config_.IsExplicit(setting.name) && !setting.IsEqualIn(view.in_force, agreed);
     // A value that CONFIG REWRITE has saved is only recorded. It was in force already, and writing
     // it again could undo a later CONFIG SET.
-    if (!yields && value != view.in_force.*setting.value && view.AllStartedWithIt(setting)) {
+    if (!yields && !setting.IsEqualIn(view.configured, view.in_force) &&
+        view.AllStartedWithIt(setting)) {
       if (refused_) return;
-      write.insert(write.end(), {std::string(setting.name), std::to_string(value)});
+      setting.AppendArguments(setting.In(view.configured), &write);
     }
-    agreed.*setting.value = value;
+    setting.Copy(view.configured, &agreed);
     any = true;
   };
   // Settings change together, because a new eviction policy must not meet the old maxmemory. Only
@@ -653,16 +654,16 @@ bool ClusterConfig::NoteWriteResult(const Status& status) {
 std::string ClusterConfig::Describe(const SettingsView& view) const {
   std::vector<std::string> clauses;
   for (const Setting& setting : keyspace::kSettings) {
-    const int64_t value = view.configured.*setting.value;
-    if (value == view.in_force.*setting.value) continue;
+    if (setting.IsEqualIn(view.configured, view.in_force)) continue;
     if (setting.value == &KeyspaceOptions::apply_growth_limit && !config_.IsExplicit(setting.name))
       continue;
-    const bool is_new = view.decides && view.agreed && value != (*view.agreed).*setting.value;
+    const bool is_new =
+        view.decides && view.agreed && !setting.IsEqualIn(view.configured, *view.agreed);
     if (!is_new && !config_.Configured(setting.name)) continue;
     std::string clause =
         fmt::format("{} is {} in this node's configuration, but {} is in force", setting.name,
-                    config::FormatNumber(setting.row, value),
-                    config::FormatNumber(setting.row, view.in_force.*setting.value));
+                    config::FormatNumbers(setting.row, setting.In(view.configured)),
+                    config::FormatNumbers(setting.row, setting.In(view.in_force)));
     if (const std::vector<raft::NodeId> ids = view.Disagreeing(setting); is_new && !ids.empty()) {
       clause +=
           fmt::format(" until {} {} with the same value", engine_.node().membership().NamesOf(ids),

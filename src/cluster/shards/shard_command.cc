@@ -103,6 +103,10 @@ void ChangeDirectory(Context& ctx) {
     if (!state.sharded() && !ctx.keyspace.options().evictable_databases().all()) {
       return {StatusCode::kInvalidArgument, std::string(kShardsEvictEverywhere)};
     }
+    if (std::string error = DatabaseLimitsError(ctx.keyspace.options(), /*cluster_mode=*/true);
+        !error.empty()) {
+      return {StatusCode::kInvalidArgument, std::move(error)};
+    }
     for (const keyspace::EventRule& rule : keyspace::ReadEventRules(ctx.keyspace.metadata())) {
       if (state.sharded() || rule.StaysInSlot()) continue;
       return {

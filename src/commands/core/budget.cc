@@ -309,19 +309,26 @@ bool Afford(const Command& command, Args args, const Db& db, Budget* budget) {
   return TakeEstimates(command, args, db, *budget, [](Cost cost) { return cost; });
 }
 
+int ReceivingDatabase(const Command& command, Args args, const keyspace::Keyspace& keyspace,
+                      int selected) {
+  const CommandSpec& spec = *command.spec;
+  if (spec.find_databases == nullptr || spec.keys.first == 0) return selected;
+  std::vector<int> positions;
+  spec.find_databases(args, &positions);
+  int64_t index = 0;
+  const bool valid = !positions.empty() &&
+                     ParseInt64(args[static_cast<size_t>(positions.back())], &index) &&
+                     HasDatabase(keyspace, static_cast<uint64_t>(index));
+  return valid ? static_cast<int>(index) : selected;
+}
+
 int TargetDatabase(const Command& command, Args args, const Db& db) {
   const CommandSpec& spec = *command.spec;
   if (spec.find_databases == nullptr || spec.events.rule != EventRule::kStores ||
       Follows(db, keyspace::old::kCheapGrowth)) {
     return db.index();
   }
-  std::vector<int> positions;
-  spec.find_databases(args, &positions);
-  int64_t index = 0;
-  const bool valid = !positions.empty() &&
-                     ParseInt64(args[static_cast<size_t>(positions.back())], &index) &&
-                     HasDatabase(db.keyspace(), static_cast<uint64_t>(index));
-  return valid ? static_cast<int>(index) : db.index();
+  return ReceivingDatabase(command, args, db.keyspace(), db.index());
 }
 
 int64_t GrowthOfStoredArgs(const Command& command, Args args, const Db& db) {
@@ -349,7 +356,9 @@ bool TransactionEstimate::Add(const Command& command, Args args, int64_t db_inde
        FollowsRunaways(keyspace_.metadata(), access_, /*times=*/2))) {
     return false;
   }
-  const bool worked = !budget_.reduced() && budget_.work_left() < Budget(keyspace_).work_left() / 2;
+  Budget full(keyspace_);
+  full.LimitWork(access_.user_limit.work);
+  const bool worked = !budget_.reduced() && budget_.work_left() < full.work_left() / 2;
   // Each estimate measures growth from the key's size before the transaction, so estimates for the
   // same key overlap. Count only the largest one.
   const bool fits = TakeEstimates(command, args, db, budget_, [&](Cost cost) {

@@ -63,6 +63,10 @@ class Budget {
   int64_t growth_left() const { return growth_left_; }
   bool overdrawn() const { return work_left_ < 0 || growth_left_ < 0; }
   void set_work_left(int64_t work) { work_left_ = work; }
+  // Applies a user's ACL rule apply-work-limit, unless `work` is 0.
+  void LimitWork(int64_t work) {
+    if (work != 0 && work < work_left_) work_left_ = work;
+  }
   void Exhaust() { work_left_ = -1; }
 
   // Subtracts the cost, even if that overdraws the budget.
@@ -161,6 +165,14 @@ inline bool IsAlwaysAffordable(const Command& command) {
 [[nodiscard]] bool Afford(const Command& command, Args args, const keyspace::Db& db,
                           Budget* budget);
 
+// Returns true for MOVE, which adds data to a database, but none to the keyspace.
+inline bool MovesToDatabase(const Command& command) {
+  return command.spec->find_databases != nullptr && command.spec->events.rule == EventRule::kMoves;
+}
+// Returns the database to which the call adds data: the one that MOVE or COPY names, or else
+// `selected`. The caller must have checked the arity. Thread-safe.
+int ReceivingDatabase(const Command& command, Args args, const keyspace::Keyspace& keyspace,
+                      int selected);
 // Returns the database of the call's target key. It differs from `db` only for COPY with DB.
 int TargetDatabase(const Command& command, Args args, const keyspace::Db& db);
 
@@ -173,7 +185,9 @@ int64_t GrowthOfStoredArgs(const Command& command, Args args, const keyspace::Db
 class TransactionEstimate {
  public:
   TransactionEstimate(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access)
-      : keyspace_(keyspace), access_(access), budget_(Budget::ForEntry(keyspace, access)) {}
+      : keyspace_(keyspace), access_(access), budget_(Budget::ForEntry(keyspace, access)) {
+    budget_.LimitWork(access.user_limit.work);
+  }
 
   // Adds the transaction's next write. Returns false if it exceeds the budget. The strings in
   // `args` must outlive this object.

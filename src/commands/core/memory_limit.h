@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 
 namespace kiwi::commands {
@@ -15,5 +16,14 @@ constexpr std::string_view OutOfMemoryError(MemoryLimit limit) {
              ? "OOM command not allowed when used memory > 'maxmemory'."
              : "OOM command not allowed when used memory > 'storage.tier-memory'.";
 }
+
+// Returns the error for a database that has reached its limit in maxmemory-per-database.
+inline std::string DatabaseFullError(int db) {
+  return "OOM command not allowed when used memory > 'maxmemory-per-database' in database " +
+         std::to_string(db) + ".";
+}
+
+// Returns the bit of `db` in a mask such as Keyspace::limited_databases, or 0 if it has none.
+constexpr uint64_t BitOfDatabase(int db) { return db < 64 ? uint64_t{1} << db : 0; }
 
 }  // namespace kiwi::commands

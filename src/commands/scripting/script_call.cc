@@ -48,7 +48,8 @@ enum LoggedFlag : uint8_t {
   kLoggedRenames = 8,
   kLoggedAllowAll = 16,
   kLoggedHeadroom = 32,
-  kLoggedTierMemory = 64,  // From feature level 4 on.
+  kLoggedTierMemory = 64,      // From feature level 4 on.
+  kLoggedFullDatabases = 128,  // From feature level 5 on, as maxmemory-per-database.
 };
 
 struct LoggedName {
@@ -72,6 +73,7 @@ std::string EncodeLoggedName(const LoggedName& name) {
       static_cast<uint8_t>(
           (admission.out_of_memory ? kLoggedOutOfMemory : 0) |
           (admission.limit == MemoryLimit::kTierMemory ? kLoggedTierMemory : 0) |
+          (admission.full_databases != 0 ? kLoggedFullDatabases : 0) |
           (admission.cluster_mode ? kLoggedClusterMode : 0) |
           (admission.allow_all ? kLoggedAllowAll : 0) | (admission.headroom ? kLoggedHeadroom : 0) |
           (name.user ? kLoggedRestricted : 0) | (admission.renames.empty() ? 0 : kLoggedRenames)));
@@ -83,6 +85,7 @@ std::string EncodeLoggedName(const LoggedName& name) {
     for (const uint64_t bytes : {room->free, room->reserved, room->overruns})
       PutVarint(&out, bytes);
   }
+  if (admission.full_databases != 0) PutVarint(&out, admission.full_databases);
   return out.append(name.body);
 }
 
@@ -103,6 +106,8 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
       if (!GetVarint(&in, bytes)) return false;
     }
   }
+  if ((flags & kLoggedFullDatabases) != 0 && !GetVarint(&in, &admission.full_databases))
+    return false;
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
   if ((flags & kLoggedTierMemory) != 0) admission.limit = MemoryLimit::kTierMemory;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
@@ -355,7 +360,7 @@ void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count
   if (admission.headroom) admission.headroom->Settle(bytes, ctx.keyspace.metadata());
 
   // A refused call says nothing about the next one.
-  if (admission.out_of_memory &&
+  if ((admission.out_of_memory || admission.full_databases != 0) &&
       std::string_view(ctx.reply.buffer()).substr(begin).starts_with('-'))
     return;
   auto& extra_bytes = target.program->habits->extra_bytes;
@@ -414,6 +419,8 @@ void RunScript(Context& ctx) {
                    .user = user == nullptr || user->permissions.unrestricted() ? nullptr : user,
                    .run = ctx.script},
                   watched);
+  host.budget().LimitWork(applied ? ctx.db.access().user_limit.work
+                                  : ctx.session->user().rules.work_limit);
   const size_t begin = ctx.reply.buffer().size();
   if (applied) {
     RunLoggedProgram(ctx, target, key_count, name.admission, host);

@@ -18,6 +18,7 @@ namespace {
 // The settings that are only named. The first two size the cluster, and each node has its own value
 // of the others. All remaining replicated settings (keyspace/settings.h) are copied.
 constexpr std::string_view kUncopiedSettings[] = {"maxmemory",
+                                                  "maxmemory-per-database",
                                                   "databases",
                                                   "timeout",
                                                   "maxclients",

@@ -3,7 +3,10 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <utility>
+#include <vector>
 
+#include "commands/core/memory_limit.h"
 #include "keyspace/tier/spiller.h"
 #include "keyspace/tier/tier.h"
 
@@ -11,24 +14,42 @@ namespace kiwi::memory {
 
 using keyspace::KeyspaceOptions;
 
+namespace {
+
+// Returns the limit of each database that has one.
+std::map<int, uint64_t> LimitsOfDatabases(const keyspace::Keyspace& keyspace) {
+  std::map<int, uint64_t> limits;
+  for (int db = 0; db <= config::kListedDatabaseMax; ++db) {
+    if (const uint64_t limit = keyspace.LimitOfDatabase(db); limit != 0) limits[db] = limit;
+  }
+  return limits;
+}
+
+}  // namespace
+
+keyspace::EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace) {
+  if (keyspace.import_id() != 0) return keyspace::EvictionPolicy::kNoEviction;
+  return static_cast<keyspace::EvictionPolicy>(keyspace.Get(&KeyspaceOptions::maxmemory_policy));
+}
+
+bool HasEvictableKeys(const keyspace::Keyspace& keyspace, int db) {
+  const keyspace::EvictionPolicy policy = PolicyInForce(keyspace);
+  const keyspace::DatabaseSet evictable{keyspace.Get(&KeyspaceOptions::maxmemory_evict_databases)};
+  return policy != keyspace::EvictionPolicy::kNoEviction && evictable.Contains(db) &&
+         (!IsVolatile(policy) || keyspace.SizeOfDatabase(db).expiring_keys != 0);
+}
+
 void DatabaseUsage::Tick(int64_t now_ms) {
   constexpr int64_t kReportMs = 1000;
   const keyspace::DatabaseSet evictable{keyspace_.Get(&KeyspaceOptions::maxmemory_evict_databases)};
   MutexLock lock(mu_);
-  if (evictable.all() && now_ms < due_ms_) return;
+  const uint64_t limited = keyspace_.limited_databases();
+  if (evictable.all() && limited == 0 && now_ms < due_ms_) return;
   due_ms_ = now_ms + kReportMs;
   bytes_by_db_.clear();
-  if (const uint64_t bytes = keyspace_.index_bytes(); bytes != 0) bytes_by_db_[0] = bytes;
-  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
-    StripeBytes& figures = stripes_[static_cast<size_t>(stripe)];
-    if (const keyspace::StripeLock reading(keyspace_, keyspace::StripeSet::Of(stripe),
-                                           keyspace::LockMode::kSharedBriefly, MayBlock::kNo);
-        reading.held()) {
-      figures.clear();
-      keyspace_.VisitBytes(stripe,
-                           [&](int db, uint64_t bytes) { figures.emplace_back(db, bytes); });
-    }
-    for (const auto& [db, bytes] : figures) bytes_by_db_[db] += bytes;
+  for (int db = 0; db < keyspace_.databases(); ++db) {
+    const uint64_t bytes = keyspace_.SizeOfDatabase(db).bytes;
+    if (bytes != 0 || (limited & commands::BitOfDatabase(db)) != 0) bytes_by_db_[db] = bytes;
   }
   uint64_t total = 0;
   for (const auto& [db, bytes] : bytes_by_db_) total += IsProtected(db) ? bytes : 0;
@@ -89,6 +110,19 @@ std::string DatabaseUsage::Describe() const {
       metrics::HumanBytes(largest->second));
 }
 
+std::string DatabaseUsage::DescribeLimits() const {
+  std::vector<std::string> clauses;
+  for (const auto& [db, limit] : LimitsOfDatabases(keyspace_)) {
+    const uint64_t bytes = keyspace_.SizeOfDatabase(db).bytes;
+    if (bytes < limit / 10 * 9 || HasEvictableKeys(keyspace_, db)) continue;
+    clauses.push_back(fmt::format("database {} takes {} of its maxmemory-per-database of {}", db,
+                                  metrics::HumanBytes(bytes), metrics::HumanBytes(limit)));
+  }
+  if (clauses.empty()) return {};
+  return fmt::format("{}, and no key there may be evicted, so writes that do not fit are refused",
+                     fmt::join(clauses, ", "));
+}
+
 void DatabaseUsage::AddStats(metrics::Report& out) const {
   const metrics::Rows rows(out, metrics::kInfoMemory | metrics::kPageRuntime);
   if (!rows) return;
@@ -103,10 +137,18 @@ void DatabaseUsage::AddStats(metrics::Report& out) const {
   for (const auto& [db, bytes] : bytes_by_db_)
     rows.Field(fmt::format("used_memory_db_{}", db), bytes);
   rows.Gauges({"kiwi_database_bytes",
-               "Memory of each database that holds keys. Search indexes count towards database 0."},
+               "Memory of each database that has keys or a limit. Search indexes count towards "
+               "database 0."},
               [databases = bytes_by_db_](metrics::Samples& samples) {
                 for (const auto& [db, bytes] : databases)
                   samples.Add({{"db", std::to_string(db)}}, bytes);
+              });
+  const std::map<int, uint64_t> limits = LimitsOfDatabases(keyspace_);
+  for (const auto& [db, limit] : limits) rows.Field(fmt::format("maxmemory_db_{}", db), limit);
+  rows.Gauges({"kiwi_database_max_bytes", "Limit of each database in maxmemory-per-database."},
+              [limits](metrics::Samples& samples) {
+                for (const auto& [db, limit] : limits)
+                  samples.Add({{"db", std::to_string(db)}}, limit);
               });
 }
 

@@ -2,17 +2,15 @@
 // (maxmemory-protected-percent). The quota is a share of each limit that causes evictions: all
 // their data count against maxmemory, and those that cannot leave memory against the tier.
 //
-// The figures are as old as the last call of Measure, so the quota is soft. They also differ
-// between nodes, so only admission may use them, and never the applier.
+// The figures are as old as the last call of Tick, so the quota is soft. They also differ between
+// nodes, so only admission may use them, and never the applier. maxmemory-per-database is only
+// reported here; maxmemory.h enforces it with current figures.
 #pragma once
 
-#include <array>
 #include <atomic>
 #include <cstdint>
 #include <map>
 #include <string>
-#include <utility>
-#include <vector>
 
 #include "base/metrics/report.h"
 #include "base/mutex.h"
@@ -20,14 +18,19 @@
 
 namespace kiwi::memory {
 
+// Returns maxmemory-policy, or noeviction in import mode. Thread-safe.
+keyspace::EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace);
+// Returns true if the policy applies to the database, and finds candidates in it. Thread-safe.
+bool HasEvictableKeys(const keyspace::Keyspace& keyspace, int db);
+
 // Thread-safe.
 class DatabaseUsage {
  public:
   // `keyspace` must outlive this object.
   explicit DatabaseUsage(keyspace::Keyspace* keyspace) : keyspace_(*keyspace) {}
 
-  // Updates the figures, but keeps those of busy stripes. The caller must hold no stripe.
-  // Unless a quota depends on them, that happens once a second. `now_ms` is monotonic.
+  // Updates the figures. Unless there is a quota or a limit, that happens only once a second.
+  // `now_ms` is monotonic.
   void Tick(int64_t now_ms) KIWI_EXCLUDES(mu_);
   // Returns true if the protected databases exceed a quota that is less than its whole limit.
   bool OverQuota() const {
@@ -38,11 +41,12 @@ class DatabaseUsage {
   bool IsProtected(int db) const;
   // Returns the text of a condition if the protected databases are near their quota, or else "".
   std::string Describe() const KIWI_EXCLUDES(mu_);
+  // Returns the text of a condition for the databases that are near their own limit and cannot
+  // evict, or else "".
+  std::string DescribeLimits() const;
   void AddStats(metrics::Report& out) const KIWI_EXCLUDES(mu_);
 
  private:
-  using StripeBytes = std::vector<std::pair<int, uint64_t>>;  // For each database that has keys.
-
   uint64_t QuotaBytes() const;      // 0 without maxmemory.
   uint64_t TierQuotaBytes() const;  // 0 without a tier, or if the quota is 100 %.
   bool ExceedsQuota(uint64_t bytes) const;
@@ -53,7 +57,6 @@ class DatabaseUsage {
 
   mutable Mutex mu_;
   int64_t due_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  std::array<StripeBytes, keyspace::kStripeCount> stripes_ KIWI_GUARDED_BY(mu_);
   std::map<int, uint64_t> bytes_by_db_ KIWI_GUARDED_BY(mu_);
 };
 

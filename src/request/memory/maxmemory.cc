@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <chrono>
 #include <limits>
+#include <memory>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -11,6 +12,8 @@
 #include "base/hash.h"
 #include "base/memory_account.h"
 #include "base/thresholds.h"
+#include "commands/core/budget.h"
+#include "commands/core/once_call.h"
 #include "engine/command_kind.h"
 #include "engine/loop_role.h"
 #include "engine/once.h"
@@ -28,6 +31,7 @@ using commands::Command;
 using commands::kUnknownGrowth;
 using keyspace::EvictionPolicy;
 using keyspace::KeyspaceOptions;
+using memory::PolicyInForce;
 
 // --- the budget ---
 
@@ -54,7 +58,7 @@ uint64_t MemoryBudget::Missing(uint64_t limit, uint64_t bytes) const {
 uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t taken) const {
   const uint64_t own = bytes <= kSmallWriteBytes ? 0 : bytes;
   if (own > limit) return UINT64_MAX;
-  const uint64_t used = keyspace_->charged_bytes() + taken + own;
+  const uint64_t used = UsedBytes() + taken + own;
   const uint64_t allowed = limit + freeing_.load(std::memory_order_relaxed);
   return used > allowed ? used - allowed : 0;
 }
@@ -65,10 +69,32 @@ uint64_t MemoryBudget::Spare(uint64_t limit) const {
 }
 
 void MemoryBudget::Measure(uint64_t limit) {
-  const uint64_t used = keyspace_->charged_bytes() + taken_.load(std::memory_order_relaxed);
+  const uint64_t used = UsedBytes() + taken_.load(std::memory_order_relaxed);
   const uint64_t free = used < limit ? limit - used : 0;
   spare_.store(static_cast<int64_t>(free / 2), std::memory_order_relaxed);
   spare_limit_.store(limit, std::memory_order_release);
+}
+
+// The check counts this write as at most half of the allowance, so that a stream of small writes
+// cannot starve a large one.
+bool MemoryBudget::TakeOvershoot(uint64_t bytes, uint64_t allowance) {
+  if (overshoot_bytes_.fetch_add(bytes) + std::min(bytes, allowance / 2) <= allowance) return true;
+  ReturnOvershoot(bytes);
+  return false;
+}
+
+// A write that has evicted keys may exceed the limit only while memory use is falling, because
+// evictions can fail and a write can add more than it evicted. To enforce that, memory use must
+// stay below a ceiling. The ceiling starts just above the usage at the time the limit was set, and
+// never rises.
+uint64_t MemoryBudget::UpdateCeiling(uint64_t limit) {
+  const uint64_t ceiling = std::max(UsedBytes(), limit) + limit / 32;
+  if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
+  return ceiling_bytes_;
+}
+
+MemoryBudgets::MemoryBudgets(const keyspace::Keyspace* keyspace) : total_(keyspace) {
+  for (int db = 0; db <= config::kListedDatabaseMax; ++db) databases_.emplace_back(keyspace, db);
 }
 
 // --- eviction ---
@@ -121,9 +147,8 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
   }
 }
 
-EvictionPolicy PolicyInForce(const keyspace::Keyspace& keyspace) {
-  if (keyspace.import_id() != 0) return EvictionPolicy::kNoEviction;
-  return static_cast<EvictionPolicy>(keyspace.Get(&KeyspaceOptions::maxmemory_policy));
+keyspace::DatabaseSet EvictableDatabases(const keyspace::Keyspace& keyspace) {
+  return {keyspace.Get(&KeyspaceOptions::maxmemory_evict_databases)};
 }
 
 // Returns how many keys are sampled for each victim.
@@ -139,22 +164,24 @@ keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, keyspace::Str
 
 }  // namespace
 
-Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget,
+Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudgets* budgets,
                  const memory::Pressure* pressure, Stats* stats)
     : keyspace_(keyspace),
       node_(node),
-      budget_(budget),
+      budgets_(budgets),
       pressure_(pressure),
       stats_(stats),
       random_(EntropySeed()) {}
 
-uint64_t Evictor::LimitInForce() const {
+uint64_t Evictor::LimitInForce(const MemoryBudget& budget) const {
+  if (budget.db()) return keyspace_->LimitOfDatabase(*budget.db());
   return pressure_->LimitInForce(
       static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory)));
 }
 
-uint64_t Evictor::limit() const {
-  const uint64_t maxmemory = LimitInForce();
+uint64_t Evictor::limit(const MemoryBudget& budget) const {
+  const uint64_t maxmemory = LimitInForce(budget);
+  if (budget.db()) return maxmemory;
   const uint64_t cut = pressure_->cut_bytes();
   if (const uint64_t cap = pressure_->cap_bytes(); cap != 0 && cap < maxmemory)
     return std::clamp(maxmemory - std::min(maxmemory, cut), cap / 2, cap);
@@ -164,66 +191,105 @@ uint64_t Evictor::limit() const {
   return std::max(maxmemory - std::min(maxmemory, cut), std::min(maxmemory, container) / 2);
 }
 
-bool Evictor::enabled() const {
-  return limit() != 0 && PolicyInForce(*keyspace_) != EvictionPolicy::kNoEviction;
+bool Evictor::enabled(const MemoryBudget& budget) const {
+  return limit(budget) != 0 && PolicyInForce(*keyspace_) != EvictionPolicy::kNoEviction &&
+         (!budget.db() || EvictableDatabases(*keyspace_).Contains(*budget.db()));
 }
 
-bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 0) != 0; }
+bool Evictor::AnyEvicting(FunctionRef<bool(const MemoryBudget&)> test) const {
+  const auto test_database = [&](const MemoryBudget& budget) {
+    return enabled(budget) && memory::HasEvictableKeys(*keyspace_, *budget.db()) && test(budget);
+  };
+  return budgets_->AnyOf(keyspace_->limited_databases(), test_database) ||
+         (enabled() && test(budgets_->total()));
+}
+
+bool Evictor::OverLimit() const {
+  return AnyEvicting(
+      [this](const MemoryBudget& budget) { return budget.Missing(limit(budget), 0) != 0; });
+}
 
 bool Evictor::NearLimit() const {
-  const uint64_t bytes = limit();
-  const uint64_t headroom = Headroom(bytes);
-  return enabled() && budget_->Spare(bytes) <= headroom &&
-         budget_->Missing(bytes - headroom, 0) > std::min(headroom / 2, kRoundBytesMin);
+  return AnyEvicting([this](const MemoryBudget& budget) { return NearLimit(budget); });
 }
 
-Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
+bool Evictor::NearLimit(const MemoryBudget& budget) const {
+  const uint64_t bytes = limit(budget);
+  const uint64_t headroom = Headroom(bytes);
+  return enabled(budget) && budget.Spare(bytes) <= headroom &&
+         budget.Missing(bytes - headroom, 0) > std::min(headroom / 2, kRoundBytesMin);
+}
+
+bool Evictor::HalfFull() const {
+  return AnyEvicting(
+      [this](const MemoryBudget& budget) { return budget.UsedBytes() > LimitInForce(budget) / 2; });
+}
+
+Evictor::Outcome Evictor::EvictFor(const MemoryBudget& budget, uint64_t bytes) {
   MutexLock lock(mu_);
-  const uint64_t limit_bytes = limit();
-  const uint64_t missing = budget_->Missing(limit_bytes, bytes);
+  const uint64_t limit_bytes = limit(budget);
+  const uint64_t missing = budget.Missing(limit_bytes, bytes);
   if (limit_bytes == 0 || missing == 0 || missing == UINT64_MAX) return {};
-  const Outcome outcome = Evict(std::min(bytes, missing), missing + kSpareBytes, nullptr);
+  const Outcome outcome = Evict(budget, std::min(bytes, missing), missing + kSpareBytes, nullptr);
   node_->WakeLog();
   return {.bytes = outcome.bytes, .exhausted = outcome.exhausted && outcome.bytes < missing};
 }
 
-bool Evictor::EvictInline(uint64_t bytes) {
-  if (engine::CurrentLoop() == nullptr || !enabled()) return false;
-  const uint64_t limit_bytes = limit();
+bool Evictor::EvictInline(const MemoryBudget& budget, uint64_t bytes) {
+  if (engine::CurrentLoop() == nullptr || !enabled(budget)) return false;
+  const uint64_t limit_bytes = limit(budget);
   const uint64_t round = std::min(Headroom(limit_bytes), kRoundBytesMin);
-  const uint64_t missing = budget_->Missing(limit_bytes, bytes);
+  const uint64_t missing = budget.Missing(limit_bytes, bytes);
   if (round == 0 || missing > round || !mu_.TryLock()) return false;
-  const Outcome outcome = Evict(0, missing + round, nullptr);
+  const Outcome outcome = Evict(budget, 0, missing + round, nullptr);
   mu_.Unlock();
   return outcome.bytes != 0;
 }
 
 bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
-  const uint64_t limit_bytes = limit();
+  bool more = false;
+  AnyEvicting([&](const MemoryBudget& budget) {
+    if (!budget.db() || NearLimit(budget)) more |= EvictAheadFor(budget, expired_bytes, on_reply);
+    return false;
+  });
+  return more;
+}
+
+bool Evictor::EvictAheadFor(const MemoryBudget& budget, uint64_t expired_bytes,
+                            const OnReply& on_reply) {
+  const uint64_t limit_bytes = limit(budget);
   if (limit_bytes == 0 || !mu_.TryLock()) return false;
-  const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
+  const uint64_t missing = budget.Missing(limit_bytes - Headroom(limit_bytes), 0);
   const uint64_t owed = missing - std::min(missing, expired_bytes);
-  const uint64_t changes = keyspace_->changes();
+  const uint64_t changes = budget.Changes();
   const bool may_block = engine::ThreadMayBlock() == MayBlock::kYes;
-  const Outcome outcome = Evict(0, may_block ? owed : std::min(owed, kHeadroomMax), on_reply);
+  const Outcome outcome =
+      Evict(budget, 0, may_block ? owed : std::min(owed, kHeadroomMax), on_reply);
   mu_.Unlock();
   // A net loop skips busy stripes, so it may have missed evictable keys.
-  if (may_block && IsHopeless(outcome, 0, changes)) node_->proposer().RefuseHeld();
+  if (may_block && !budget.db() && IsHopeless(budget, outcome, 0, changes))
+    node_->proposer().RefuseHeld();
   return outcome.bytes < owed;
 }
 
 // The memory may be reserved by writes or uploads in flight, whose keys become evictable once they
-// are applied. Some of those writes may even have been applied since the eviction began.
-bool Evictor::IsHopeless(const Outcome& outcome, uint64_t bytes, uint64_t changes) const {
-  return outcome.exhausted && outcome.bytes == 0 && !budget_->FitsAlone(LimitInForce(), bytes) &&
-         !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
-         keyspace_->changes() == changes;
+// are applied. Some of those writes may even have been applied since the eviction began. The pieces
+// of an upload belong to no database.
+bool Evictor::IsHopeless(const MemoryBudget& budget, const Outcome& outcome, uint64_t bytes,
+                         uint64_t changes) const {
+  return outcome.exhausted && outcome.bytes == 0 &&
+         !budget.FitsAlone(LimitInForce(budget), bytes) &&
+         (budget.db() || !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms)) &&
+         budget.Changes() == changes;
 }
 
-Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
+Evictor::Outcome Evictor::Evict(const MemoryBudget& budget, uint64_t bytes_min, uint64_t bytes_max,
+                                const OnReply& on_reply) {
   const EvictionPolicy policy = PolicyInForce(*keyspace_);
   if (policy == EvictionPolicy::kNoEviction || bytes_max == 0) return {};
-  const KeyTotals totals = CountEvictable(policy);
+  const Pool pool = {policy, budget.db() ? keyspace::DatabaseSet{int64_t{1} << *budget.db()}
+                                         : EvictableDatabases(*keyspace_)};
+  const KeyTotals totals = CountEvictable(pool);
   Outcome outcome = {.exhausted = totals.back() == 0};
   const uint64_t begin = Ticks::Now();
   for (int fruitless = 0; !outcome.exhausted && outcome.bytes < bytes_max;) {
@@ -233,7 +299,7 @@ Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const On
     // The sample doubles while it finds no victim, because most keys may be exempt.
     const size_t count = (victims * SamplesPerVictim(*keyspace_, policy)) << fruitless;
     const uint64_t chosen_at = node_->applied_index();
-    const uint64_t bytes = Propose(Choose(policy, totals, count, wanted), chosen_at, on_reply);
+    const uint64_t bytes = Propose(Choose(pool, totals, count, wanted), chosen_at, on_reply);
     outcome.bytes += bytes;
     if (bytes == 0 && engine::CurrentLoop() != nullptr) break;  // A worker searches further.
     fruitless = bytes == 0 ? fruitless + 1 : 0;
@@ -243,15 +309,12 @@ Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const On
   return outcome;
 }
 
-Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
+Evictor::KeyTotals Evictor::CountEvictable(const Pool& pool) const {
   KeyTotals totals{};
   uint64_t total = 0;
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockForSampling(*keyspace_, keyspace::StripeSet::Of(stripe));
-    if (lock.held()) {
-      total += keyspace_->CountKeys(stripe, IsVolatile(policy),
-                                    keyspace_->options().evictable_databases());
-    }
+    if (lock.held()) total += keyspace_->CountKeys(stripe, IsVolatile(pool.policy), pool.databases);
     totals[static_cast<size_t>(stripe)] = total;
   }
   return totals;
@@ -272,19 +335,18 @@ std::vector<int> Evictor::PlanDraws(const KeyTotals& totals, size_t count) {
   return draws;
 }
 
-std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy,
-                                                const std::vector<int>& draws) {
+std::vector<Evictor::Candidate> Evictor::Sample(const Pool& pool, const std::vector<int>& draws) {
   const KeyspaceOptions& options = keyspace_->options();
   std::vector<Candidate> sample;
   sample.reserve(draws.size() * kKeysPerDraw);
   // The objects are read only after the last draw, so that their cache misses overlap.
   for (const int stripe : draws) {
     keyspace_->SampleKeys(
-        stripe, kKeysPerDraw, IsVolatile(policy), random_,
+        stripe, kKeysPerDraw, IsVolatile(pool.policy), random_,
         [&](int db, const keyspace::Object& object) {
           sample.push_back({.object = &object, .db = db});
         },
-        options.evictable_databases());
+        pool.databases);
   }
   // Many receipts would dilute the sample. The usual ones show in the first bytes of their object.
   std::erase_if(sample, [](const Candidate& candidate) {
@@ -296,21 +358,21 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy,
   return sample;
 }
 
-std::vector<Evictor::Victim> Evictor::Choose(EvictionPolicy policy, const KeyTotals& totals,
+std::vector<Evictor::Victim> Evictor::Choose(const Pool& pool, const KeyTotals& totals,
                                              size_t count, uint64_t bytes_max) {
   const std::vector<int> draws = PlanDraws(totals, count);
   keyspace::StripeSet stripes;
   for (const int stripe : draws) stripes.Merge(keyspace::StripeSet::Of(stripe));
   const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripes);
   if (!lock.held()) return {};
-  std::vector<Candidate> sample = Sample(policy, draws);
+  std::vector<Candidate> sample = Sample(pool, draws);
   std::ranges::make_heap(sample, {}, &Candidate::score);
 
   // A net loop keeps its records small enough to apply them itself.
   const uint64_t record_bytes_max = engine::ThreadMayBlock() == MayBlock::kNo
                                         ? engine::InternalWrite::kFastRemovalBytesMax
                                         : UINT64_MAX;
-  const size_t one_in = SamplesPerVictim(*keyspace_, policy);
+  const size_t one_in = SamplesPerVictim(*keyspace_, pool.policy);
   size_t evictable = sample.size();
   std::vector<Victim> victims;
   victims.reserve(evictable / one_in + 1);
@@ -359,17 +421,20 @@ uint64_t Evictor::Propose(std::vector<Victim> victims, uint64_t chosen_at,
       bytes += victim.bytes;
     }
     std::erase_if(victims, [db](const Victim& victim) { return victim.db == db; });
-    auto done = [this, on_reply, hashes = std::move(hashes),
+    MemoryBudget* const database = budgets_->Of(db);
+    auto done = [this, on_reply, database, hashes = std::move(hashes),
                  bytes](const engine::WriteResult& result) {
       {
         MutexLock lock(chosen_mu_);
         for (const uint64_t hash : hashes) chosen_.Erase(hash);
       }
-      budget_->Freed(bytes);
+      budgets_->total().Freed(bytes);
+      if (database != nullptr) database->Freed(bytes);
       if (result.ok()) stats_->Local().Add(Counter::kEvictedKeys, result->count);
       if (on_reply) on_reply(result);
     };
-    budget_->Freeing(bytes);
+    budgets_->total().Freeing(bytes);
+    if (database != nullptr) database->Freeing(bytes);
     total += bytes;
     engine::InternalWrite::ProposeRemoval(*node_, scheduler::Priority::kHigh, db, args, bytes,
                                           std::move(done));
@@ -408,10 +473,10 @@ inline bool IsPlainWrite(const Command& command, Args args, uint64_t text_bytes,
 }
 
 // Returns true if a write of `bytes` should wait until the writes in flight have released their
-// memory.
-bool AwaitsOtherWrites(uint64_t bytes) {
+// memory. `admitted` bytes are about to be reserved.
+bool AwaitsOtherWrites(uint64_t bytes, uint64_t admitted) {
   memory::Account& account = memory::Account::OfProcess();
-  const uint64_t others = account.reserved(memory::Use::kWrites);
+  const uint64_t others = account.reserved(memory::Use::kWrites) + admitted;
   if (others == 0) return false;
   // The capacity grows by at most `others`, so a larger write would wait in vain.
   const bool may_fit_later = bytes <= account.Capacity() + others;
@@ -419,7 +484,7 @@ bool AwaitsOtherWrites(uint64_t bytes) {
   // All writes together may take half as much as is still unreserved. That leaves most of the
   // account to requests that cannot wait, such as reads.
   constexpr uint64_t kUnreservedBytesPerWriteByte = 2;
-  return kUnreservedBytesPerWriteByte * (others + bytes) > account.Available();
+  return kUnreservedBytesPerWriteByte * (others + bytes) + admitted > account.Available();
 }
 
 // Calls `visit` for the request, or for each queued write if it is EXEC, until that returns false.
@@ -430,10 +495,38 @@ bool ForEachWrite(const Batch& batch, const Request& request, const auto& visit)
   });
 }
 
+// Works like ForEachWrite, but a ONCE around MOVE or COPY counts as that command, which may name
+// another database.
+void ForEachDatabaseWrite(const Batch& batch, const Request& request, const auto& visit) {
+  ForEachWrite(batch, request, [&visit](const Command& command, Args args, int db) {
+    const std::optional<commands::InnerCall> inner = commands::FindInnerCall(command, args);
+    const bool unwraps = inner && inner->command.spec->find_databases != nullptr;
+    unwraps ? visit(inner->command, inner->args, db) : visit(command, args, db);
+    return true;
+  });
+}
+
+std::vector<EstimatedWrite> ListWrites(const Batch& batch, const Request& request,
+                                       const MemoryBudget& budget) {
+  std::vector<EstimatedWrite> writes;
+  const auto add = [&writes](const Command& command, Args call, int db) {
+    writes.push_back({&command, {call.begin(), call.end()}, db});
+    return true;
+  };
+  if (budget.db()) {
+    ForEachDatabaseWrite(batch, request, add);
+  } else {
+    ForEachWrite(batch, request, add);
+  }
+  return writes;
+}
+
 }  // namespace
 
-std::string_view MemoryVerdict::error() const {
-  return refusal == Refusal::kNoRoom ? memory::kNoRoomError : commands::OutOfMemoryError(limit);
+std::string MemoryVerdict::error() const {
+  if (db) return commands::DatabaseFullError(*db);
+  return std::string(refusal == Refusal::kNoRoom ? memory::kNoRoomError
+                                                 : commands::OutOfMemoryError(limit));
 }
 
 MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
@@ -448,16 +541,20 @@ MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
   const bool refused =
       pressure != Pressure::kAdmit || (databases_.OverQuota() && GrowsProtected(batch, request));
   MemoryVerdict verdict = refused ? Refuse(batch, request) : MemoryVerdict();
-  const bool limited = !refused && limit_bytes() != 0;
+  if (!refused && keyspace_->limited_databases() != 0) {
+    verdict = ReserveInDatabases(batch, request);
+    if (verdict.wait || verdict.refusal == Refusal::kDatabase) return verdict;
+  }
+  const bool limited = !verdict.refused() && limit_bytes() != 0;
 
   if (IsPlainWrite(command, args, text_bytes, *pressure_)) {
-    if (limited) verdict = ReserveGrowth(batch, request, Growth().Add(command, args));
+    if (limited) verdict = ReserveGrowth(batch, request, budget(), Growth().Add(command, args));
     batch.pass.memory.unapplied_ += text_bytes;
     return verdict;
   }
   const std::optional<WriteEstimate> estimate = Estimate(batch, request);
   if (!estimate) return {.wait = Step::kMoveToWorker};
-  if (limited) verdict = ReserveGrowth(batch, request, estimate->growth());
+  if (limited) verdict = ReserveGrowth(batch, request, budget(), estimate->growth());
   if (verdict.wait || (verdict.refused() && command.Is(commands::kDenyOom))) return verdict;
   const MemoryVerdict peak = ReservePeak(batch, request, *estimate);
   return peak.wait || peak.refused() ? peak : verdict;
@@ -465,6 +562,11 @@ MemoryVerdict MemoryLimiter::Reserve(Batch& batch, const Request& request) {
 
 MemoryVerdict MemoryLimiter::ReserveExempt(Batch& batch, const Request& request) {
   const Args args = batch.ArgsOf(request);
+  if ((request.is_exec() || commands::MovesToDatabase(*request.command)) &&
+      keyspace_->limited_databases() != 0) {
+    const MemoryVerdict verdict = ReserveInDatabases(batch, request);
+    if (verdict.wait || verdict.refused()) return verdict;
+  }
   if (IsPlainWrite(*request.command, args, TextBytes(args), *pressure_)) return {};
   const std::optional<WriteEstimate> estimate = Estimate(batch, request);
   return estimate ? ReservePeak(batch, request, *estimate)
@@ -501,6 +603,21 @@ std::optional<WriteEstimate> MemoryLimiter::Estimate(const Batch& batch,
   return estimate;
 }
 
+// Nothing reports the release of a reservation, so a waiting write advances the queue at each
+// retry.
+bool MemoryLimiter::AwaitsTurn(Batch& batch, uint64_t bytes) {
+  static auto* const queue = new MemoryQueue(AwaitsOtherWrites);
+  PassMemory& reserved = batch.pass.memory;
+  if (reserved.place_ != nullptr) {
+    queue->Advance();
+  } else if (MemoryQueue::IsMinor(bytes)) {
+    return false;
+  } else {
+    reserved.place_ = std::make_unique<MemoryQueue::Place>(queue, batch.priority(), bytes, nullptr);
+  }
+  return !reserved.place_->admitted();
+}
+
 // The part of Reserve that draws on the node's account.
 MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
                                          const WriteEstimate& estimate) {
@@ -508,9 +625,11 @@ MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
   PassMemory& reserved = batch.pass.memory;
   const uint64_t bytes = estimate.known_bytes() + estimate.possible_bytes();
   const bool small = reserved.peak_ + bytes <= kUnreservedBytesMax;
-  if (!small && request.retries < kRoomWaitsMax && AwaitsOtherWrites(bytes) && MayRetry(batch))
+  if (!small && request.retries < kRoomWaitsMax && MayRetry(batch) && AwaitsTurn(batch, bytes))
     return {.wait = batch.RetryAfter(kRoomWait)};
-  if (!small && !reserved.held_.TryResize(reserved.peak_ + bytes)) {
+  const bool fits = small || reserved.held_.TryResize(reserved.peak_ + bytes);
+  reserved.LeaveQueue();
+  if (!fits) {
     // The pass's earlier writes release their memory once they are applied.
     if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
     // A short script still runs, as it does above maxmemory, because it may only remove data.
@@ -532,19 +651,52 @@ MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
   return {};
 }
 
-// The part of Reserve that enforces maxmemory. `growth` follows from the arguments alone.
-MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request, Growth growth) {
-  const bool unknown_before = batch.pass.memory.budget_.incomplete && batch.has_pending_writes();
-  if (!unknown_before && TryReserve(batch, growth)) return {};
+// The part of Reserve that enforces maxmemory-per-database. Scripts still run in a full database,
+// as they do above maxmemory, because they may only remove data.
+MemoryVerdict MemoryLimiter::ReserveInDatabases(Batch& batch, const Request& request) {
+  const auto for_each_growth = [&](const auto& visit) {
+    ForEachDatabaseWrite(batch, request, [&](const Command& command, Args args, int db) {
+      if (GrowsDatabase(command))
+        visit(command, args, commands::ReceivingDatabase(command, args, *keyspace_, db));
+    });
+  };
+  uint64_t grown = 0;
+  for_each_growth([&grown](const Command&, Args, int db) { grown |= commands::BitOfDatabase(db); });
+
+  MemoryVerdict result;
+  budgets_.AnyOf(grown & keyspace_->limited_databases(), [&](MemoryBudget& budget) {
+    Growth growth;
+    bool only_scripts = true;
+    for_each_growth([&](const Command& command, Args args, int db) {
+      if (db != budget.db()) return;
+      growth.AddToDatabase(command, args);
+      only_scripts &= command.Is(commands::kScript);
+    });
+    MemoryVerdict verdict = ReserveGrowth(batch, request, budget, growth);
+    if (verdict.refused()) {
+      verdict.db = budget.db();
+      if (!only_scripts) verdict.refusal = Refusal::kDatabase;
+    }
+    if (verdict.wait || verdict.refused()) result = verdict;
+    return result.wait || result.refusal == Refusal::kDatabase;
+  });
+  return result;
+}
+
+// The part of Reserve that enforces one limit. `growth` follows from the arguments alone.
+MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
+                                           MemoryBudget& budget, Growth growth) {
+  const bool unknown_before = ShareOf(batch, budget).incomplete && batch.has_pending_writes();
+  if (!unknown_before && TryReserve(batch, budget, growth)) return {};
 
   // End the pass, so that its earlier writes are applied before this one is refused. They may
   // change this request's keys, or use less memory than they reserved.
   if (batch.has_pending_writes()) return {.wait = Step::kEndPass};
-  Release(batch);
+  Release(batch, budget);
   // A lagging node may also still have a value that is deleted, and conclude that a large write
   // adds nothing.
   const bool judges_by_keys = growth.depends_on_keys && growth.bytes_max > kSmallWriteBytes;
-  if ((!evictor_.enabled() || judges_by_keys) && MustCatchUp(batch))
+  if ((!evictor_.enabled(budget) || judges_by_keys) && MustCatchUp(batch))
     return {.wait = Step::kAwaitRead};
   if (growth.depends_on_keys) {
     const Args args = batch.ArgsOf(request);
@@ -557,14 +709,11 @@ MemoryVerdict MemoryLimiter::ReserveGrowth(Batch& batch, const Request& request,
                                         : commands::CommandTable::Stripes(*request.command, args),
                                     keyspace::LockMode::kShared, engine::ThreadMayBlock());
     if (!lock.held()) return {.wait = Step::kMoveToWorker};
-    std::vector<EstimatedWrite> writes;
-    ForEachWrite(batch, request, [&writes](const Command& command, Args call, int db) {
-      writes.push_back({&command, {call.begin(), call.end()}, db});
-      return true;
-    });
-    growth.TightenByKeys(writes, *keyspace_, {.now_ms = node_->ReadTime().now_ms});
+    growth.TightenByKeys(ListWrites(batch, request, budget), *keyspace_,
+                         {.now_ms = node_->ReadTime().now_ms}, budget.db());
   }
-  return TryReserve(batch, growth) ? MemoryVerdict() : EvictOrWait(batch, request, growth);
+  return TryReserve(batch, budget, growth) ? MemoryVerdict()
+                                           : EvictOrWait(batch, request, budget, growth);
 }
 
 bool MemoryLimiter::MustCatchUp(const Batch& batch) const {
@@ -592,40 +741,46 @@ bool MemoryLimiter::GrowsProtected(const Batch& batch, const Request& request) c
 }
 
 // Returns true if the write is so large that it would be refused even on an empty server.
-bool MemoryLimiter::NeverFits(const Growth& growth) const {
-  const uint64_t limit = GrowthBytesMax();
-  return std::max(RequiredBytes(growth), growth.demanded_bytes) > limit ||
+bool MemoryLimiter::NeverFits(const MemoryBudget& budget, const Growth& growth) const {
+  const uint64_t limit = GrowthBytesMax(budget);
+  return std::max(RequiredBytes(budget, growth), growth.demanded_bytes) > limit ||
          growth.bytes_max > limit + std::max(limit, kBoundSlackBytesMin);
 }
 
-// Returns how much of the growth must fit below the limit. The rest may overshoot.
-uint64_t MemoryLimiter::RequiredBytes(const Growth& growth) const {
-  if (!evictor_.enabled()) return growth.bytes_max;
-  return std::min(growth.input_bytes + kReservationBytesMin, growth.bytes_max);
+// Returns how much of the growth must fit below the limit. The rest may overshoot. A database must
+// also fit what is nearly certain, because its overshoot can cost other databases their keys.
+uint64_t MemoryLimiter::RequiredBytes(const MemoryBudget& budget, const Growth& growth) const {
+  if (!evictor_.enabled(budget)) return growth.bytes_max;
+  const uint64_t certain = budget.db() ? growth.demanded_bytes : 0;
+  return std::min(std::max(growth.input_bytes + kReservationBytesMin, certain), growth.bytes_max);
 }
 
-bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
-  if (NeverFits(growth)) return false;
-  PassMemory::Budget& reservation = batch.pass.memory.budget_;
-  const uint64_t bytes = RequiredBytes(growth);
+PassMemory::Budget& MemoryLimiter::ShareOf(Batch& batch, const MemoryBudget& budget) {
+  if (!budget.db()) return batch.pass.memory.budget_;
+  auto& shares = batch.pass.memory.database_budgets_;
+  for (auto& [db, share] : shares) {
+    if (db == *budget.db()) return share;
+  }
+  return shares.emplace_back(*budget.db(), PassMemory::Budget()).second;
+}
+
+bool MemoryLimiter::TryReserve(Batch& batch, MemoryBudget& budget, const Growth& growth,
+                               bool paid) {
+  if (NeverFits(budget, growth)) return false;
+  PassMemory::Budget& reservation = ShareOf(batch, budget);
+  const uint64_t bytes = RequiredBytes(budget, growth);
   if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
-    // All writes in flight may together overshoot maxmemory by `allowance`. In the check, count
-    // this write as at most half of the allowance, so that a stream of small writes cannot starve a
-    // large one.
-    const uint64_t allowance = GrowthBytesMax();
-    if (overshoot_bytes_.fetch_add(overshoot) + std::min(overshoot, allowance / 2) > allowance) {
-      overshoot_bytes_ -= overshoot;
-      return false;
-    }
+    if (!budget.TakeOvershoot(overshoot, GrowthBytesMax(budget))) return false;
     reservation.overshoot += overshoot;
   }
   if (bytes > reservation.left) {
     // A short pipeline takes less, or thousands of clients would use up the headroom.
     const uint64_t requests_left = batch.requests.size() - batch.pass.next;
     const uint64_t taken = std::max(bytes, std::min(bytes * requests_left, kReservationBytesMin));
-    const bool fits = budget_.Take(paid ? 0 : limit_bytes(), taken) ||
-                      (evictor_.EvictInline(taken) && budget_.Take(limit_bytes(), taken));
-    if (evictor_.NearLimit()) near_limit_();
+    const uint64_t limit = evictor_.LimitInForce(budget);
+    const bool fits = budget.Take(paid ? 0 : limit, taken) ||
+                      (evictor_.EvictInline(budget, taken) && budget.Take(limit, taken));
+    if (evictor_.NearLimit(budget)) near_limit_();
     if (!fits) return false;
     reservation.taken += taken;
     reservation.left += taken;
@@ -635,42 +790,34 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
-// Returns the memory use up to which a write may run after evicting keys for itself, even though
-// that exceeds maxmemory. This is allowed only while memory use is falling, because evictions can
-// fail and a write can add more than it evicted. To enforce that, memory use must stay below a
-// ceiling. The ceiling starts just above the usage at the time maxmemory was set, and never rises.
-uint64_t MemoryLimiter::UpdateCeiling() {
-  const uint64_t limit = limit_bytes();
-  const uint64_t used = keyspace_->charged_bytes();
-  const uint64_t ceiling = std::max(used, limit) + limit / 32;
-  if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
-  return ceiling_bytes_;
-}
-
 bool MemoryLimiter::ReserveForwarded(uint64_t bytes) {
-  if (budget_.Take(limit_bytes(), bytes)) return true;
+  if (budget().Take(limit_bytes(), bytes)) return true;
   if (!evictor_.enabled()) return false;
   // The follower has evicted keys for the write, but this node may not have applied that yet. The
   // write's own bytes do not count, or small writes would starve a large one.
-  if (budget_.Missing(UpdateCeiling(), 0) == 0) return budget_.Take(/*limit=*/0, bytes);
+  if (budget().Missing(budget().UpdateCeiling(limit_bytes()), 0) == 0)
+    return budget().Take(/*limit=*/0, bytes);
   near_limit_();
   return false;
 }
 
 // The slow path of ReserveGrowth, for a request that does not fit right now.
-MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Request& request,
+MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Request& request, MemoryBudget& budget,
                                          const Growth& growth) {
-  Release(batch);
-  if (!evictor_.enabled() || NeverFits(growth)) return Refuse(batch, request);
+  Release(batch, budget);
+  const uint64_t limit = evictor_.LimitInForce(budget);
+  if (limit == 0) return {};  // It has just been lifted.
+  if (!evictor_.enabled(budget) || NeverFits(budget, growth)) return Refuse(batch, request);
   if (engine::ThreadMayBlock() == MayBlock::kNo) return {.wait = Step::kMoveToWorker};
 
-  const uint64_t changes = keyspace_->changes();
-  const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
+  const uint64_t changes = budget.Changes();
+  const uint64_t bytes = RequiredBytes(budget, growth);
+  const Evictor::Outcome evicted = evictor_.EvictFor(budget, bytes);
   const bool paid =
-      keyspace_->charged_bytes() <= UpdateCeiling() && evicted.bytes != 0 && !evicted.exhausted;
-  if (TryReserve(batch, growth, paid)) return {};
-  if (evictor_.IsHopeless(evicted, RequiredBytes(growth), changes)) {
-    ++refused_without_victim_;
+      budget.UsedBytes() <= budget.UpdateCeiling(limit) && evicted.bytes != 0 && !evicted.exhausted;
+  if (TryReserve(batch, budget, growth, paid)) return {};
+  if (evictor_.IsHopeless(budget, evicted, bytes, changes)) {
+    if (!budget.db()) ++refused_without_victim_;
     return Refuse(batch, request);
   }
   Release(batch);
@@ -678,14 +825,36 @@ MemoryVerdict MemoryLimiter::EvictOrWait(Batch& batch, const Request& request,
   return {.wait = batch.AwaitBarrier()};
 }
 
-void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
-  if (bytes == 0 || limit_bytes() == 0) return;
-  PassMemory::Budget& reservation = batch.pass.memory.budget_;
-  if (bytes != kUnknownGrowth && budget_.Take(limit_bytes(), bytes)) {
+void MemoryLimiter::Expect(Batch& batch, int db, uint64_t bytes) {
+  if (bytes == 0) return;
+  Expect(batch, budget(), bytes);
+  if (MemoryBudget* const database = budgets_.Of(db)) Expect(batch, *database, bytes);
+}
+
+void MemoryLimiter::Expect(Batch& batch, MemoryBudget& budget, uint64_t bytes) {
+  const uint64_t limit = evictor_.LimitInForce(budget);
+  if (limit == 0) return;
+  PassMemory::Budget& reservation = ShareOf(batch, budget);
+  if (bytes != kUnknownGrowth && budget.Take(limit, bytes)) {
     reservation.taken += bytes;
   } else {
     reservation.incomplete = true;
   }
+}
+
+uint64_t MemoryLimiter::FullDatabases(const MemoryVerdict& verdict) {
+  uint64_t full = verdict.db ? commands::BitOfDatabase(*verdict.db) : 0;
+  budgets_.AnyOf(keyspace_->limited_databases() & ~full, [&](const MemoryBudget& budget) {
+    const uint64_t limit = evictor_.LimitInForce(budget);
+    if (limit == 0 || budget.FitsAlone(limit, 0)) return false;
+    if (memory::HasEvictableKeys(*keyspace_, *budget.db())) {
+      near_limit_();
+    } else {
+      full |= commands::BitOfDatabase(*budget.db());
+    }
+    return false;
+  });
+  return full;
 }
 
 bool MemoryLimiter::LogsHeadroom() const {
@@ -693,15 +862,22 @@ bool MemoryLimiter::LogsHeadroom() const {
 }
 
 void MemoryLimiter::Release(Batch& batch) {
+  Release(batch, budget());
+  auto& shares = batch.pass.memory.database_budgets_;
+  for (const auto& [db, share] : shares) Release(batch, *budgets_.Of(db));
+  shares.clear();
+}
+
+void MemoryLimiter::Release(Batch& batch, MemoryBudget& budget) {
   PassMemory& reserved = batch.pass.memory;
   reserved.unapplied_ = 0;
   if (std::exchange(reserved.peak_, 0) != 0) reserved.held_.Resize(0);
-  const PassMemory::Budget reservation = std::exchange(reserved.budget_, {});
-  if (reservation.taken != 0) budget_.Return(reservation.taken);
-  if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
+  const PassMemory::Budget reservation = std::exchange(ShareOf(batch, budget), {});
+  if (reservation.taken != 0) budget.Return(reservation.taken);
+  if (reservation.overshoot != 0) budget.ReturnOvershoot(reservation.overshoot);
   // A script has added memory without a reservation, so the budget's estimate of free memory is
-  // stale.
-  if (reservation.incomplete) budget_.Measure(limit_bytes());
+  // stale. The budget of a database keeps no estimate.
+  if (reservation.incomplete && !budget.db()) budget.Measure(limit_bytes());
 }
 
 }  // namespace kiwi::request

@@ -77,9 +77,30 @@ uint64_t LargestValue(std::span<const EstimatedWrite> writes, keyspace::Keyspace
   return largest;
 }
 
+// Returns the size of the value that MOVE or a write with kUnknownGrowth stores.
+uint64_t CopiedBytes(const Command& command, Args args, const keyspace::Db& db) {
+  if (!commands::MovesToDatabase(command)) return GrowthOf(command, args, &db);
+  const keyspace::Object* const object = db.FindNoTouch(args[1]);
+  return object == nullptr ? 0 : object->memory_bytes();
+}
+
 }  // namespace
 
 // --- growth ---
+
+bool GrowsDatabase(const Command& command) {
+  const bool changes_functions =
+      command.spec->group == commands::Group::kScripting && !command.Is(commands::kScript);
+  return (CountsTowardMaxmemory(command) && !changes_functions) ||
+         commands::MovesToDatabase(command);
+}
+
+void Growth::AddToDatabase(const Command& command, Args args) {
+  Add(command, args);
+  if (!commands::MovesToDatabase(command)) return;
+  depends_on_keys = true;
+  bytes_max = commands::kUnknownGrowth;
+}
 
 Growth& Growth::Add(const Command& command, Args args) {
   if (!CountsTowardMaxmemory(command)) return *this;
@@ -102,19 +123,25 @@ void Growth::AddBound(const Command& command, uint64_t bytes) {
 // command that copies values is therefore assumed to copy everything that the earlier commands add,
 // plus the largest value that the transaction copies or moves.
 void Growth::TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Keyspace& keyspace,
-                           const keyspace::AccessContext& access) {
+                           const keyspace::AccessContext& access, std::optional<int> receiver) {
   const bool moves = writes.size() > 1 && std::ranges::any_of(writes, MovesValues);
   uint64_t largest_copy = moves ? LargestValue(writes, keyspace, access) : 0;
   std::map<std::pair<int, std::string_view>, uint64_t> growth_of_key;
   uint64_t added = 0;
   bytes_max = demanded_bytes = 0;
   for (const auto& [command, args, db_index] : writes) {
-    if (!CountsTowardMaxmemory(*command)) continue;
+    if (!(receiver ? GrowsDatabase(*command) : CountsTowardMaxmemory(*command))) continue;
+    const bool counts =
+        !receiver || commands::ReceivingDatabase(*command, args, keyspace, db_index) == *receiver;
     const keyspace::Db db(keyspace, db_index, access);
     uint64_t bytes = GrowthOf(*command, args, nullptr);
-    if (bytes == commands::kUnknownGrowth) {
-      largest_copy = std::max(largest_copy, GrowthOf(*command, args, &db));
+    if (bytes == commands::kUnknownGrowth || commands::MovesToDatabase(*command)) {
+      const uint64_t copied = CopiedBytes(*command, args, db);
+      largest_copy = std::max(largest_copy, copied);
+      if (!counts) continue;
       bytes_max = AddGrowth(bytes_max, AddGrowth(largest_copy, added));
+      // MOVE and COPY store the value as it is.
+      if (receiver && command->spec->find_databases != nullptr) demanded_bytes += copied;
       continue;
     }
     uint64_t new_bytes = bytes;
@@ -130,7 +157,7 @@ void Growth::TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Key
       new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
     }
     added = AddGrowth(added, new_bytes);
-    AddBound(*command, bytes);
+    if (counts) AddBound(*command, bytes);
   }
 }
 

@@ -9,6 +9,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -25,14 +26,17 @@ struct EstimatedWrite {
   int db;
 };
 
-// The memory that a command or a transaction adds to the keyspace, in bytes.
+// The memory that a command or a transaction adds to the keyspace or to one database, in bytes.
 struct Growth {
   // Adds the bound that follows from the arguments, if maxmemory applies to the command.
   Growth& Add(const commands::Command& command, commands::Args args);
+  // Works like Add for the growth of the database that receives the data, to which MOVE adds too.
+  void AddToDatabase(const commands::Command& command, commands::Args args);
   // Replaces the bounds for `writes` by tighter ones, which follow from the present values and are
-  // never kUnknownGrowth. The caller must hold the stripe locks of the keys.
+  // never kUnknownGrowth. With `receiver`, only the growth of that database counts. The caller must
+  // hold the stripe locks of the keys.
   void TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Keyspace& keyspace,
-                     const keyspace::AccessContext& access);
+                     const keyspace::AccessContext& access, std::optional<int> receiver);
 
   uint64_t input_bytes = 0;  // The total length of the arguments.
   uint64_t bytes_max = 0;    // An upper bound, or commands::kUnknownGrowth.
@@ -83,6 +87,9 @@ class WriteEstimate {
   uint64_t by_scripts_ = 0;
   std::map<std::string, uint64_t> extended_;  // The size counted for each value that grows.
 };
+
+// Returns true for a write that may add data to a database.
+bool GrowsDatabase(const commands::Command& command);
 
 // Returns true for a write that adds memory although Redis allows it above maxmemory.
 inline bool GrowsAboveMaxmemory(const commands::Command& command) {

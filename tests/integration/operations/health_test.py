@@ -33,6 +33,7 @@ KINDS = {
     "certificate-expiring": (WARNING, READY),
     "certificate-not-loaded": (WARNING, READY),
     "checkpoint-failed": (DEGRADED, READY),
+    "database-full": (DEGRADED, READY),
     "disk-full": (UNAVAILABLE, READY),
     "disk-low": (DEGRADED, READY),
     "disk-stalled": (DEGRADED, READY),
@@ -234,10 +235,11 @@ def test_each_kind_of_condition_has_a_test():
 @pytest.mark.parametrize("name, causes, error, remedy", [
     ("too-few-replicas", ["CONFIG SET min-replicas-to-write 1"], "NOREPLICAS", "CONFIG SET min-replicas-to-write 0"),
     ("maxmemory", ["SETRANGE ballast 2000000 x", "CONFIG SET maxmemory 1mb"], "OOM", "DEL ballast"),
+    ("database-full", ["SETRANGE ballast 2000000 x", "CONFIG SET maxmemory-per-database 0:1mb"], "OOM", "DEL ballast"),
     ("read-only", ["CONFIG SET network.read-only yes"], "READONLY", None),
     ("paused", ["CLIENT PAUSE 600000 WRITE"], None, None),
     ("storage-failed", ["FAULT.INJECT fsync-error", "SET key 1"], "MISCONF", "FAULT.CLEAR"),
-], ids=["too-few-replicas", "maxmemory", "read-only", "paused", "storage-failed"])
+], ids=["too-few-replicas", "maxmemory", "database-full", "read-only", "paused", "storage-failed"])
 def test_a_refusal_of_writes_is_named(name, causes, error, remedy):
     """Without a `remedy`, the test runs the command that the node advises."""
     node = lone_node(FAULTS)

@@ -108,8 +108,7 @@ TEST(Config, ErrorCausesNoFurtherErrors) {
 TEST(Config, ReplicatedSettingsHaveOneDefault) {
   const keyspace::KeyspaceOptions configured = Config().Read(keyspace::SettingRows);
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    EXPECT_EQ(configured.*setting.value, keyspace::KeyspaceOptions().*setting.value)
-        << setting.name;
+    EXPECT_TRUE(setting.IsDefaultIn(configured)) << setting.name;
   }
 }
 
@@ -267,7 +266,7 @@ TEST(ConfigSet, RefusesImmutableOptions) {
 TEST(ConfigSet, StartsFromReplicatedValues) {
   const auto config = Parsed("[storage]\ndatabases = 32\n");
   int64_t in_force = 20;
-  config->BindReplicated([&] { return Config::InForce::result_type{{"databases", in_force}}; },
+  config->BindReplicated([&] { return Config::InForce::result_type{{"databases", {in_force}}}; },
                          [](const Config&) { return Status(); });
   EXPECT_EQ(config->Find("databases"), "20");
   EXPECT_THAT(config->List(), Contains(Pair("databases", "20")));
@@ -292,7 +291,7 @@ TEST(ConfigSet, RefusedSetReachesNeitherTheLogNorLaterListeners) {
       return Status();
     };
   };
-  config->BindReplicated([] { return Config::InForce::result_type{{"maxmemory", 0}}; },
+  config->BindReplicated([] { return Config::InForce::result_type{{"maxmemory", {0}}}; },
                          note("log"));
   config->OnChange({"timeout"}, note("earlier"));
   config->OnChange({"maxclients"}, [](const Config&) { return Status(StatusCode::kConfig, "no"); });

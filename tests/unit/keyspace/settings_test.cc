@@ -21,17 +21,24 @@ KeyspaceOptions With(const Keyspace& keyspace, int64_t KeyspaceOptions::* settin
   return options;
 }
 
+// Changes the last number of the setting.
+KeyspaceOptions With(const Keyspace& keyspace, const Setting& setting, int64_t value) {
+  KeyspaceOptions options = keyspace.options();
+  setting.In(options).back() = value;
+  return options;
+}
+
 TEST(Settings, ValuesOutOfRangeChangeNothing) {
   Keyspace keyspace(KeyspaceOptions{});
   for (const Setting& setting : kSettings) {
-    const int64_t before = keyspace.Get(setting.value);
-    EXPECT_FALSE(keyspace.ChangeSettings(With(keyspace, setting.value, setting.min - 1)).ok());
+    const int64_t before = keyspace.GetNumbers(setting).back();
+    EXPECT_FALSE(keyspace.ChangeSettings(With(keyspace, setting, setting.min - 1)).ok());
     if (setting.max != INT64_MAX) {
-      EXPECT_FALSE(keyspace.ChangeSettings(With(keyspace, setting.value, setting.max + 1)).ok());
+      EXPECT_FALSE(keyspace.ChangeSettings(With(keyspace, setting, setting.max + 1)).ok());
     }
-    EXPECT_EQ(keyspace.Get(setting.value), before) << setting.name;
-    EXPECT_TRUE(keyspace.ChangeSettings(With(keyspace, setting.value, setting.max)).ok());
-    EXPECT_EQ(keyspace.Get(setting.value), setting.max) << setting.name;
+    EXPECT_EQ(keyspace.GetNumbers(setting).back(), before) << setting.name;
+    EXPECT_TRUE(keyspace.ChangeSettings(With(keyspace, setting, setting.max)).ok());
+    EXPECT_EQ(keyspace.GetNumbers(setting).back(), setting.max) << setting.name;
   }
 }
 
@@ -53,6 +60,7 @@ TEST(Settings, ACheckpointKeepsThem) {
   const auto files = storage::OpenMemoryFiles();
   KeyspaceOptions changed{.databases = 20, .hash_seed = 7, .maxmemory = 1 << 30, .settled = false};
   changed.hash_max_listpack_entries = 3;
+  changed.maxmemory_per_database[19] = 1 << 20;
   {
     Keyspace keyspace(changed);
     Checkpointer checkpointer(&keyspace, files.get());
@@ -67,7 +75,7 @@ TEST(Settings, ACheckpointKeepsThem) {
     Checkpointer checkpointer(&keyspace, files.get());
     ASSERT_TRUE(checkpointer.Load(1).ok());
     for (const Setting& setting : kSettings) {
-      EXPECT_EQ(keyspace.Get(setting.value), changed.*setting.value) << setting.name;
+      EXPECT_TRUE(setting.IsEqualIn(keyspace.options(), changed)) << setting.name;
     }
     EXPECT_FALSE(keyspace.settled());
     EXPECT_EQ(Db(keyspace, 19, {.now_ms = 1}).size(), 1u);
@@ -80,11 +88,12 @@ TEST(Settings, ACheckpointNamesANewerSettingOnlyOnceItIsChanged) {
   for (const Setting& setting : kSettings) {
     StoredMeta meta;
     always_named += EncodeMeta(meta).find(setting.name) != std::string::npos;
-    meta.options.*setting.value += meta.options.*setting.value < setting.max ? 1 : -1;
+    int64_t& number = setting.In(meta.options).back();
+    number += number < setting.max ? 1 : -1;
     EXPECT_EQ(RequiredFeatureLevel(meta.options), setting.feature_level) << setting.name;
     StoredMeta decoded;
     ASSERT_TRUE(DecodeMeta(EncodeMeta(meta), &decoded).ok());
-    EXPECT_EQ(decoded.options.*setting.value, meta.options.*setting.value) << setting.name;
+    EXPECT_TRUE(setting.IsEqualIn(decoded.options, meta.options)) << setting.name;
   }
   EXPECT_EQ(always_named, 22u) << "a new setting needs a feature level";
 }

@@ -267,8 +267,11 @@ uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
                                                        &Options::maxmemory_protected_percent};
   std::string bytes;
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    if (std::ranges::count(kIrrelevant, setting.value) == 0 && !setting.IsOmittedFrom(options))
-      Put(&bytes, options.*setting.value);
+    if (std::ranges::count(kIrrelevant, setting.value) != 0 ||
+        setting.sizes == &Options::maxmemory_per_database || setting.IsOmittedFrom(options)) {
+      continue;
+    }
+    for (const int64_t number : setting.In(options)) Put(&bytes, number);
   }
   return static_cast<uint32_t>(Checksum64(bytes));
 }
