@@ -4,7 +4,7 @@ import pytest
 from testing import exposition
 from testing.cluster import STEADY, wait_condition, wait_equal
 from testing.ports import free_port
-from testing.resp import error_of, info, ok
+from testing.resp import encode, error_of, info, ok
 from testing.server import ConfiguredServer, Server
 from testing.upgrades import feature_level
 from testing.wait import wait_until
@@ -206,3 +206,17 @@ def test_the_limit_of_database_0_applies_to_each_shard(start_shards):
         wait_until("the shard has the limit", lambda: limits(node) == f"0:{MB}")
         replies = run(node, 0, sets(150, prefix=f"{{{key}}}"))
         assert 70 < replies.count("OK") < 110 and replies[-1] == FULL.replace("database 1", "database 0")
+
+
+@pytest.mark.parametrize("size", [pytest.param(100_000, id="plain"), pytest.param(2_200_000, id="uploads")])
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_writes_in_flight_count_together(start_node, policy, size):
+    node = start_node({OPTION: f"1:{5 * size}", "maxmemory-policy": policy})
+    clients = [node.client() for _ in range(12)]
+    for i, client in enumerate(clients):
+        ok(client.command("SELECT", 1))
+        client.send(encode("SET", i, b"x" * size)[:-1])
+    for client in clients:
+        client.send(b"\n")
+    assert {client.read() for client in clients} == ({"OK", FULL} if policy == "noeviction" else {"OK"})
+    wait_until("the database is within its limit", lambda: 1 < node.command("DBSIZE", db=1) < 5)
