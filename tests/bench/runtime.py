@@ -8,6 +8,7 @@ Parts (--only takes names or prefixes of them):
   metrics    what part of the processor time figures and log lines take, by perf
   steps      a load that goes up and down: elastic pools against fixed ones of the maximum size; a plot
   crowd      ten thousand connections that move between loops while they pipeline, every reply checked
+  overload   timely replies at twice the capacity, with client timeouts of 0.1 to 1 s
 
 Each part writes its own block of docs/performance-details.md as soon as it is measured (not with --quick).
 """
@@ -16,6 +17,7 @@ import json
 import os
 import pathlib
 import re
+import selectors
 import shutil
 import subprocess
 import sys
@@ -25,7 +27,7 @@ import time
 
 import runtime_report as report
 from testing import paths
-from testing.resp import info
+from testing.resp import RespError, encode, info
 from testing.server import Server
 from testing.wait import join_all, wait_until
 
@@ -43,6 +45,8 @@ HIGH_RATE = 300  # Pipelines per second, for each kind.
 HIGH_KINDS = ("get", "set", "hget")
 HIGH = tuple(f"{kind}:priority={{high}},connections=4,rate={HIGH_RATE},mix={kind},keys={KEYS}"
              for kind in HIGH_KINDS)
+SORT = ("SORT", "list", "LIMIT", 0, 1)
+OVERLOADS = {"reads on workers": SORT, "writes": (*SORT, "STORE", "first")}
 
 
 class Bench:
@@ -229,6 +233,61 @@ class Bench:
             results = [load.result()["crowd"] for load in loads]
             return report.crowd(clients, processes, seconds, swings, results, info(control, "runtime"))
 
+    def overload(self):
+        rows, seconds = [], self.args.overload_seconds
+        for kind, command in OVERLOADS.items():
+            for timeout in (0.1, 0.3, 1):
+                with self.server() as server:
+                    server.command("RPUSH", "list", *(i * 7919 % 20011 for i in range(self.args.overload_elements)))
+                    capacity = capacity_for(server, command)
+                    timely = timely_replies(server, command, 2 * capacity, timeout, seconds)
+                rows.append((kind, timeout, capacity, timely / seconds / capacity))
+        return report.overload(rows, seconds)
+
+
+def capacity_for(server, command, seconds=1.5):
+    """Returns the replies a second that patient clients get."""
+    clients = [server.client() for _ in range(16)]
+    for client in clients:
+        client.send(encode(*command))
+    done, begin = 0, time.monotonic()
+    while time.monotonic() - begin < seconds:
+        for client in clients:
+            client.read()
+            client.send(encode(*command))
+        done += len(clients)
+    rate = done / (time.monotonic() - begin)
+    for client in clients:
+        client.read()
+        client.close()
+    return rate
+
+
+def timely_replies(server, command, rate, timeout, seconds):
+    """Sends `rate` requests a second over a pool of connections. Counts the replies within `timeout`, but no errors."""
+    idle, deadlines, timely = [], {}, 0
+    due = begin = time.monotonic()
+    with selectors.DefaultSelector() as selector:
+        while (now := time.monotonic()) < begin + seconds:
+            while due < now:
+                due += 1 / rate
+                client = idle.pop() if idle else server.client()
+                client.send(encode(*command))
+                deadlines[client] = time.monotonic() + timeout
+                selector.register(client.sock, selectors.EVENT_READ, client)
+            for key, _ in selector.select(0.002):
+                selector.unregister(key.fileobj)
+                in_time = time.monotonic() <= deadlines.pop(key.data)
+                timely += not isinstance(key.data.read(), RespError) and in_time
+                idle.append(key.data)
+            while deadlines and deadlines[oldest := next(iter(deadlines))] < now:
+                selector.unregister(oldest.sock)
+                del deadlines[oldest]
+                oldest.close()
+    for client in [*idle, *deadlines]:
+        client.close()
+    return timely
+
 
 class Load:
     def __init__(self, command, seconds):
@@ -348,6 +407,8 @@ def main():
     parser.add_argument("--step-scans", type=float, default=1500, help="HGETALLs a second at the top")
     parser.add_argument("--crowd", type=int, default=10_000, help="connections")
     parser.add_argument("--crowd-seconds", type=float, default=20)
+    parser.add_argument("--overload-seconds", type=float, default=15)
+    parser.add_argument("--overload-elements", type=int, default=20_000, help="of the list that is sorted")
     parser.add_argument("--quick", action="store_true", help="few and short rounds; writes no document")
     args = parser.parse_args()
     build = pathlib.Path(args.build)
@@ -356,7 +417,7 @@ def main():
     args.channel_bench = str(build / "tests/bench/priority_channel_bench")
     if args.quick:
         args.rounds, args.seconds, args.cost_rounds, args.cost_seconds = 2, 2.0, 3, 0.5
-        args.step_rounds, args.step_seconds, args.crowd_seconds = 1, 3.0, 5.0
+        args.step_rounds, args.step_seconds, args.crowd_seconds, args.overload_seconds = 1, 3.0, 5.0, 10.0
 
     bench = Bench(args)
     parts = {name: getattr(bench, name) for name in report.PARTS}

@@ -5,12 +5,13 @@ import subprocess
 
 from report import cell, median, verdict
 
-PARTS = ("priority", "weighted", "channel", "metrics", "steps", "crowd")
+PARTS = ("priority", "weighted", "channel", "metrics", "steps", "crowd", "overload")
 STEPS = (0.1, 0.4, 1.0, 0.6, 0.1, 0.1)  # Fractions of the full load.
 SERIES_MS = 100
 WANTED_RATIO, REQUIRED_RATIO = 0.1, 0.5
 WANTED_REACTION_MS = 100
 WANTED_THREAD_SECONDS = 0.8  # The largest allowed ratio to the fixed pools.
+WANTED_TIMELY = 0.7  # Of the capacity.
 KIND_NAMES = {"all": "all together", "get": "GET", "set": "SET", "hget": "HGETALL of 10 fields"}
 # Two-sided 95 % points of Student's t, by degrees of freedom.
 STUDENT = {1: 12.71, 2: 4.30, 3: 3.18, 4: 2.78, 5: 2.57, 6: 2.45, 7: 2.36, 8: 2.31, 9: 2.26, 10: 2.23,
@@ -245,3 +246,12 @@ def crowd(clients, processes, seconds, swings, results, figures):
             f"{max(r['p99_ms'] for r in results):.0f} |", "",
             "(A client ends the run with an error at the first byte that is not the one it expects, "
             "and at a broken connection.)"]
+
+
+def overload(rows, seconds):
+    return [f"Callers offer twice the capacity for {seconds:g} s, and reconnect after a timeout. "
+            "The figures include the time until the circuit opens.", "",
+            "| requests | timeout, s | capacity a second | timely replies, to the capacity | wanted | reached |",
+            "|---|---:|---:|---:|---|---|",
+            *(f"| {kind} | {timeout:g} | {capacity:,.0f} | {share:.2f} | at least {WANTED_TIMELY} | "
+              f"{verdict(share >= WANTED_TIMELY)} |" for kind, timeout, capacity, share in rows)]

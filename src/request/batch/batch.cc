@@ -48,12 +48,6 @@ void Requests::Add(const commands::Command* command, size_t first_arg, scheduler
     items_.back().key = *key;
 }
 
-bool Requests::only_reads() const {
-  return !items_.empty() && std::ranges::all_of(items_, [](const Request& request) {
-    return request.command != nullptr && request.command->Is(commands::kReadOnly);
-  });
-}
-
 void Requests::AddFault(InputFault fault, std::string_view text) {
   items_.push_back({.command = nullptr,
                     .first_arg = static_cast<uint32_t>(args_.size()),
@@ -101,6 +95,7 @@ void Pass::Clear() {
   freshness = {};
   held = false;
   awaited_slots_version = 0;
+  memory.LeaveQueue();
   applied = {};
   ClearBounded(&log.encoded);
   if (!log.spliced.empty()) log.spliced = {};

@@ -21,7 +21,8 @@ BREAKER = {
     "runtime.breaker.timeout-normal-ms": 60000,
     "runtime.breaker.timeout-low-ms": 60000,
 }
-PATIENCE = 0.4  # Seconds after which a client that leaves has given up.
+PATIENCE = 0.4  # Seconds after which a client that leaves counts against the log, however fast that has been.
+SHORT_TIMEOUT = 0.1
 # The memory that forty floods may use. They request far more. This includes room for a sanitizer's tables.
 FLAT_BYTES = 600 << 20
 
@@ -263,10 +264,10 @@ def test_workers_drop_the_reads_of_clients_that_have_left(start_node):
     with busy_worker(node) as operator:
         half_closed.send(b"KEYS none\r\n")
         half_closed.sock.shutdown(socket.SHUT_WR)
-        left.send(b"KEYS none\r\n")
+        left.send(b"KEYS none\r\n" * 3)
         writer.send(encode("MSET", *range(20_000)))
         wait_until("all wait", lambda: [runtime(operator)[f"queue_{p}"] for p in ("low", "normal")] == ["2", "1"])
-        time.sleep(PATIENCE)
+        time.sleep(SHORT_TIMEOUT)
         left.close()
         writer.close()
         wait_until("both are counted", lambda: [runtime(operator)[f"breaker_{p}_failures_abandoned"]
@@ -275,6 +276,73 @@ def test_workers_drop_the_reads_of_clients_that_have_left(start_node):
     wait_until("the write has run", lambda: node.command("EXISTS", 0))
     wait_until("the queue is empty", lambda: runtime(operator)["queue_low"] == "0")
     assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
+
+
+def test_a_node_that_reads_late_tells_a_half_close_from_a_timeout(start_node):
+    """The requests and the ends of input arrive while the node is paused. The Low reads then wait for their turn."""
+    node = start_node({"runtime.storage-threads-max": 1})
+    left, half_closed, writer = node.client(), node.client(), node.client()
+    with busy_worker(node) as operator:
+        node.pause()
+        half_closed.send(b"KEYS none\r\n")
+        half_closed.sock.shutdown(socket.SHUT_WR)
+        writer.send(encode("MSET", *range(2000)))
+        writer.close()
+        left.send(b"KEYS none\r\n")
+        time.sleep(SHORT_TIMEOUT)
+        left.close()
+        time.sleep(PATIENCE)
+        node.resume()
+        wait_until("both reads wait", lambda: runtime(operator)["queue_low"] == "2")
+        at_priority(node, "low").command("PING")
+    assert half_closed.read() == []
+    wait_until("the write has run", lambda: node.command("EXISTS", 0))
+    wait_until("the queue is empty", lambda: runtime(operator)["queue_low"] == "0")
+    assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
+
+
+def test_a_skipped_read_ends_the_replies_but_not_the_writes(start_node):
+    node = start_node({"runtime.storage-threads-max": 1})
+    late = at_priority(node, "low")
+    with busy_worker(node) as operator:
+        late.send(b"KEYS none\r\nSET k 1\r\n")
+        wait_until("it waits", lambda: runtime(operator)["queue_low"] == "1")
+        time.sleep(SHORT_TIMEOUT)
+        late.sock.shutdown(socket.SHUT_WR)
+        wait_until("it is counted", lambda: runtime(operator)["breaker_low_failures_abandoned"] == "1")
+    assert late.sock.recv(100) == b""
+    assert node.command("GET", "k") == b"1"
+
+
+def flood_the_loop(node):
+    """Keeps the loop busy with Normal requests. Returns a function that tells whether that has ended."""
+    flood, operator = node.client(), node.client()
+    flood.send(b"BLPOP start 0\r\nCLIENT REPLY OFF\r\n")  # The node reads ahead while its client is blocked.
+    flood.send(encode("EXISTS", *["k"] * 30) * 50_000 + b"SET done 1\r\n")
+    operator.command("RPUSH", "start", 1)
+    flood.read()
+    return lambda: flood and operator.command("EXISTS", "done")
+
+
+def test_a_loop_drops_the_reads_of_clients_that_left_before_their_turn(start_node):
+    node = start_node({"runtime.priority.floor-percent": 0, "runtime.network-threads-max": 1})
+    left, half_closed = at_priority(node, "low"), at_priority(node, "low")
+    operator = node.client()
+    ended = flood_the_loop(node)
+    node.pause()  # This outlasts the timeout on any machine, and the flood then keeps the turn.
+    half_closed.send(b"GET k\r\n")
+    half_closed.sock.shutdown(socket.SHUT_WR)
+    left.send(b"GET k\r\n")
+    time.sleep(SHORT_TIMEOUT)
+    left.close()
+    node.resume()
+    for _ in range(2):  # The loop has polled, and must not give Low its turn for a timeout.
+        operator.command("PING")
+    node.freeze(SHORT_TIMEOUT)
+    wait_until("the flood ends", ended)
+    assert half_closed.read() is None
+    wait_until("both have gone", lambda: "cmd=get" not in operator.command("CLIENT", "LIST").decode())
+    assert info(operator, "commandstats")["cmdstat_get"].startswith("calls=1,")
 
 
 def abandon_writes(servers, until, priority="normal", patience=PATIENCE):
@@ -415,8 +483,9 @@ def test_failures_of_high_open_all(start_node):
         wait_condition(node, "overloaded")
         wait_until("high is refused", lambda: loads["high"].refusals > 0)
         assert refused(normal.command("SET", "k", 2), "normal") and normal.command("GET", "k") == b"1"
-        assert transitions(operator)[:3] == [("high", "closed", "open", "failures"),
+        assert transitions(operator)[:4] == [("high", "closed", "open", "failures"),
                                              ("normal", "closed", "open", "level-above"),
+                                             ("heavy", "closed", "open", "level-above"),
                                              ("low", "closed", "open", "level-above")], transitions(operator)
         # The operator can connect, see the state, and end it.
         assert operator.command("FAULT.CLEAR") == 1

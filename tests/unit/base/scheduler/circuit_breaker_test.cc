@@ -3,7 +3,10 @@
 #include <gtest/gtest.h>
 
 #include <string>
+#include <utility>
 #include <vector>
+
+#include "base/random.h"
 
 namespace kiwi::scheduler {
 namespace {
@@ -48,6 +51,24 @@ Verdict Ask(CircuitBreaker& breaker, Priority level, int64_t now_ms) {
 void OpenLow(CircuitBreaker& breaker, int64_t now_ms) {
   breaker.Record(kLow, Counts(0, 10), now_ms);
   ASSERT_EQ(States(breaker), "cco");
+}
+
+TEST(CircuitBreaker, FailuresOfHeavyOpenOnlyItAndLow) {
+  CircuitBreaker breaker(Options());
+  breaker.Record(Priority::kHeavy, Counts(0, 99), 0);
+  EXPECT_EQ(breaker.state(Priority::kHeavy), kOpen);
+  EXPECT_EQ(States(breaker), "cco");
+}
+
+TEST(CircuitBreaker, ForgivingClosesOneLevelUnlessTheLogIsStalled) {
+  CircuitBreaker breaker(Options());
+  breaker.Record(kNormal, Counts(0, 10), 0);
+  breaker.Forgive(kNormal, 1);
+  breaker.Tick(200);
+  EXPECT_EQ(States(breaker), "cco");
+  breaker.HoldOpen(300);
+  breaker.Forgive(kNormal, 301);
+  EXPECT_EQ(States(breaker), "ooo");
 }
 
 TEST(CircuitBreaker, OpensAsTableSays) {
@@ -145,16 +166,39 @@ TEST(CircuitBreaker, SuccessfulProbesCloseBreaker) {
     EXPECT_EQ(breaker.state(kLow), kHalfOpen);
   }
   EXPECT_EQ(Ask(breaker, kLow, 601), Verdict::kRefused) << "probes are counted";
-  breaker.EndProbe(kLow, probes[0].probe, ProbeResult::kSucceeded, 610);
-  EXPECT_EQ(Ask(breaker, kLow, 610), Verdict::kRefused) << "no more than asked for";
-  breaker.EndProbe(kLow, probes[1].probe, ProbeResult::kSucceeded, 620);
-  EXPECT_EQ(breaker.state(kLow), kHalfOpen);
-  breaker.EndProbe(kLow, probes[2].probe, ProbeResult::kSucceeded, 630);
-  EXPECT_EQ(breaker.state(kLow), kClosed);
-  EXPECT_EQ(Ask(breaker, kLow, 630), Verdict::kAdmitted);
-  breaker.Tick(700);
-  EXPECT_EQ(breaker.state(kLow), kClosed) << "it counts anew: the old failures are still young";
-  OpenLow(breaker, 800);
+  for (const auto& probe : probes)
+    breaker.EndProbe(kLow, probe.probe, ProbeResult::kSucceeded, 610);
+  EXPECT_EQ(Ask(breaker, kLow, 1600), Verdict::kProbe) << "the last refusal is in the window";
+  EXPECT_EQ(Ask(breaker, kLow, 1601), Verdict::kAdmitted);
+  EXPECT_EQ(breaker.transitions().back().cause, BreakerCause::kProbesPassed);
+  OpenLow(breaker, 1800);
+}
+
+// Fills the limit of Low, ends all probes with `result`, and returns their number.
+size_t Probe(CircuitBreaker& breaker, ProbeResult result, int64_t now_ms) {
+  std::vector<uint64_t> probes;
+  while (const uint64_t probe = breaker.Admit(kLow, true, now_ms).probe) probes.push_back(probe);
+  for (const uint64_t probe : probes) breaker.EndProbe(kLow, probe, result, now_ms);
+  return probes.size();
+}
+
+TEST(CircuitBreaker, TheLimitGrowsWithSuccessesAndShrinksWithFailures) {
+  CircuitBreaker breaker(Options());
+  OpenLow(breaker, 100);
+  while (Probe(breaker, ProbeResult::kSucceeded, 600) < 100) {
+  }
+  const size_t limit = Probe(breaker, ProbeResult::kFailed, 600);
+  EXPECT_NEAR(Probe(breaker, ProbeResult::kProvedNothing, 600), 0.5 * limit, 1);
+  while (breaker.state(kLow) == kHalfOpen) Probe(breaker, ProbeResult::kFailed, 600);
+  EXPECT_EQ(breaker.state(kLow), kOpen);
+}
+
+TEST(CircuitBreaker, ClosesIfClientsLeaveWithoutAQueue) {
+  CircuitBreaker breaker(Options());
+  OpenLow(breaker, 100);
+  while (Probe(breaker, ProbeResult::kLate, 600) != 0) {
+  }
+  EXPECT_EQ(breaker.transitions().back().cause, BreakerCause::kNoQueue);
 }
 
 TEST(CircuitBreaker, LevelWithoutRequestsCloses) {
@@ -170,10 +214,8 @@ TEST(CircuitBreaker, LevelWithoutRequestsCloses) {
 TEST(CircuitBreaker, FailedProbeOpensAgain) {
   CircuitBreaker breaker(Options());
   OpenLow(breaker, 100);
-  const auto good = breaker.Admit(kLow, true, 600);
   const auto bad = breaker.Admit(kLow, true, 600);
   const auto late = breaker.Admit(kLow, true, 600);
-  breaker.EndProbe(kLow, good.probe, ProbeResult::kSucceeded, 610);
   breaker.EndProbe(kLow, bad.probe, ProbeResult::kFailed, 700);
   EXPECT_EQ(States(breaker), "cco");
   EXPECT_EQ(Ask(breaker, kLow, 1199), Verdict::kRefused) << "for the whole time";
@@ -187,14 +229,11 @@ TEST(CircuitBreaker, FailedProbeOpensLowerLevels) {
   breaker.Record(kNormal, Counts(0, 10), 100);
   ASSERT_EQ(States(breaker), "coo");
   const auto probe = breaker.Admit(kNormal, true, 600);
-  for (int i = 0; i < 3; ++i) {
-    const auto low = breaker.Admit(kLow, true, 600);
-    breaker.EndProbe(kLow, low.probe, ProbeResult::kSucceeded, 610);
-  }
+  breaker.Tick(1600);
   EXPECT_EQ(States(breaker), "chc");
-  breaker.EndProbe(kNormal, probe.probe, ProbeResult::kFailed, 620);
+  breaker.EndProbe(kNormal, probe.probe, ProbeResult::kFailed, 1620);
   EXPECT_EQ(States(breaker), "coo");
-  EXPECT_EQ(Ask(breaker, kLow, 1119), Verdict::kRefused);
+  EXPECT_EQ(Ask(breaker, kLow, 2119), Verdict::kRefused);
 }
 
 TEST(CircuitBreaker, UndecidedProbeIsReplaced) {
@@ -257,10 +296,13 @@ TEST(CircuitBreaker, RecordsTransitions) {
   }
   EXPECT_EQ(scenario, (std::vector<std::string>{
                           "100 normal closed > open failures 10/12",
+                          "100 heavy closed > open level-above 10/12",
                           "100 low closed > open level-above 10/12",
                           "600 normal open > half-open open-time-over 0/0",
+                          "600 heavy open > half-open open-time-over 0/0",
                           "600 low open > half-open open-time-over 0/0",
                           "650 normal half-open > open probe-failed 0/0",
+                          "650 heavy half-open > open level-above 0/0",
                           "650 low half-open > open level-above 0/0",
                       }));
   EXPECT_EQ(breaker.opened(kNormal), 2U);
@@ -300,6 +342,65 @@ TEST(CircuitBreaker, IgnoresTimeGoingBack) {
   EXPECT_EQ(breaker.state(kLow), kOpen);
   EXPECT_EQ(Ask(breaker, kLow, 600), Verdict::kRefused);
   EXPECT_EQ(Ask(breaker, kLow, 5500), Verdict::kProbe);
+}
+
+// Calls a breaker at random. Some probes never end.
+class RandomUse {
+ public:
+  explicit RandomUse(uint64_t seed) : random_(seed) {}
+
+  // Advances the time by up to 50 ms. Only `highest` and the levels below it may fail.
+  void Step(size_t highest) {
+    now_ms += static_cast<int64_t>(random_.Below(50));
+    const size_t index = 1 + random_.Below(kPriorityCount - 1);
+    const auto level = static_cast<Priority>(index);
+    for (uint64_t n = random_.Below(8); n > 0; --n) {
+      if (const uint64_t probe = breaker.Admit(level, true, now_ms).probe)
+        probes_.emplace_back(level, probe);
+    }
+    const bool fails = index >= highest && random_.OneIn(8);
+    breaker.Record(level, Counts(random_.Below(5), fails ? random_.Below(40) : 0), now_ms);
+    while (!probes_.empty() && !random_.OneIn(4)) EndAProbe(highest);
+    breaker.Tick(now_ms);
+  }
+
+  CircuitBreaker breaker{Options()};
+  int64_t now_ms = 0;
+
+ private:
+  void EndAProbe(size_t highest) {
+    std::swap(probes_[random_.Below(probes_.size())], probes_.back());
+    const auto [level, probe] = probes_.back();
+    probes_.pop_back();
+    if (random_.OneIn(20)) return;
+    ProbeResult result = random_.OneIn(2) ? ProbeResult::kSucceeded : ProbeResult::kProvedNothing;
+    if (static_cast<size_t>(level) >= highest && random_.OneIn(6))
+      result = random_.OneIn(2) ? ProbeResult::kFailed : ProbeResult::kLate;
+    breaker.EndProbe(level, probe, result, now_ms);
+  }
+
+  Random random_;
+  std::vector<std::pair<Priority, uint64_t>> probes_;
+};
+
+TEST(CircuitBreaker, EveryStateHasAnExitAndFailuresNeverOpenAHigherLevel) {
+  // The last failures may open a level as they leave the window.
+  const int64_t exit_ms = Options().open_ms + 11 * Options().window_ms + 100;
+  uint64_t transitions = 0;
+  for (uint64_t seed = 0; seed < 40; ++seed) {
+    SCOPED_TRACE(seed);
+    RandomUse use(seed);
+    const size_t highest = 1 + seed % (kPriorityCount - 1);
+    for (uint64_t step = 0; step < 10 * seed; ++step) use.Step(highest);
+    for (const int64_t end_ms = use.now_ms + exit_ms; use.now_ms < end_ms;)
+      use.Step(kPriorityCount);
+    for (size_t l = 0; l < kPriorityCount; ++l) {
+      ASSERT_EQ(use.breaker.state(static_cast<Priority>(l)), kClosed) << l;
+      ASSERT_TRUE(l >= highest || use.breaker.opened(static_cast<Priority>(l)) == 0) << l;
+    }
+    transitions += use.breaker.transition_count();
+  }
+  EXPECT_GT(transitions, 400U);
 }
 
 }  // namespace

@@ -31,12 +31,12 @@ TEST(Picker, EveryPriorityGetsItsFloorWhateverTheLengthOfItsTurns) {
   for (const int64_t low_turn_ns : {20'000, 500'000, 30'000'000}) {
     const auto shares = Shares({}, kClients, low_turn_ns);
     EXPECT_NEAR(shares[2], 0.05, 0.005) << low_turn_ns;
-    EXPECT_NEAR(shares[3], 0.05, 0.005) << low_turn_ns;
+    EXPECT_NEAR(shares[4], 0.05, 0.005) << low_turn_ns;
   }
 }
 
 TEST(Picker, WithoutAFloorTheOrderIsStrict) {
-  EXPECT_EQ(Shares({.floor_percent = 0}, SetOf(Priority::kNormal) | SetOf(Priority::kLow))[3], 0);
+  EXPECT_EQ(Shares({.floor_percent = 0}, SetOf(Priority::kNormal) | SetOf(Priority::kLow))[4], 0);
 }
 
 TEST(Picker, CriticalIsNeverPassed) {
@@ -46,8 +46,8 @@ TEST(Picker, CriticalIsNeverPassed) {
 TEST(Picker, WeightsShareTheTimeAmongThoseThatWait) {
   const auto all = Shares({.weighted = true}, kClients);
   EXPECT_NEAR(all[2], 2.0 / 6, 0.01);
-  EXPECT_NEAR(all[3], 1.0 / 6, 0.01);
-  EXPECT_NEAR(Shares({.weighted = true}, SetOf(Priority::kHigh) | SetOf(Priority::kLow))[3], 0.25,
+  EXPECT_NEAR(all[4], 1.0 / 6, 0.01);
+  EXPECT_NEAR(Shares({.weighted = true}, SetOf(Priority::kHigh) | SetOf(Priority::kLow))[4], 0.25,
               0.01);
 }
 
@@ -80,6 +80,39 @@ TEST(Picker, APriorityIsPassedOverForTheGracePeriodAndSavesNothingWhileIdle) {
        waited_ns += kSliceNs)
     picker.Charge(turn, kSliceNs, SetOf(Priority::kHigh) | SetOf(Priority::kLow));
   EXPECT_EQ(waited_ns, Picker::kGraceNs + kSliceNs);
+}
+
+// Serves Normal until `priority` gets a turn, and returns how long that took.
+int64_t WaitForTurn(Picker& picker, Priority priority) {
+  const PrioritySet waiting = SetOf(Priority::kNormal) | SetOf(priority);
+  for (int64_t waited_ns = 0;; waited_ns += kSliceNs) {
+    const Picker::Turn turn = picker.Pick(waiting);
+    picker.Charge(turn, turn.priority == priority ? kSliceNs / 25 : kSliceNs, waiting);
+    if (turn.priority == priority) return waited_ns;
+  }
+}
+
+void ServeAlone(Picker& picker, Priority priority, int64_t ns) {
+  picker.Charge(picker.Pick(SetOf(priority)), ns, SetOf(priority));
+}
+
+TEST(Picker, AClientThatSendsOneRequestAfterTheOtherWaitsOutTheGraceOnce) {
+  Picker picker;
+  EXPECT_GT(WaitForTurn(picker, Priority::kLow), Picker::kGraceNs);
+  for (const int64_t pause_ns : {kSliceNs, 4 * kSliceNs, 4 * Picker::kGraceNs}) {
+    ServeAlone(picker, Priority::kNormal, pause_ns);
+    EXPECT_EQ(WaitForTurn(picker, Priority::kLow), 0) << pause_ns;
+  }
+}
+
+TEST(Picker, TheGraceReturnsAfterTheBurstOrALongPause) {
+  Picker picker;
+  WaitForTurn(picker, Priority::kLow);
+  ServeAlone(picker, Priority::kLow, kSliceNs);
+  ServeAlone(picker, Priority::kNormal, Picker::kGraceNs);
+  EXPECT_GT(WaitForTurn(picker, Priority::kLow), Picker::kGraceNs);
+  ServeAlone(picker, Priority::kNormal, Picker::kKeptNs);
+  EXPECT_GT(WaitForTurn(picker, Priority::kLow), Picker::kGraceNs);
 }
 
 }  // namespace
