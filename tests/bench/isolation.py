@@ -2,24 +2,31 @@
 """`make bench-isolation`: measures how long a victim's GET and SET wait beside a flood, on Kiwi and on Valkey.
 
 The victim sends about 200 GETs and 200 SETs a second, whether or not they are answered, and a wait begins when the
-request was due. It never sets a priority. Kiwi has its default options, so it syncs every write; Valkey stores nothing.
+request was due. It never sets a priority, and the flood comes from another ACL user. The exporter is a third user,
+which asks for INFO and the like four times a second.
+
+Kiwi has its default options, so it syncs every write; Valkey stores nothing.
 In each round the servers take turns, each newly started, and no other server runs meanwhile.
 
-A full run takes about 50 minutes, and writes its plots into docs/performance. Any other run writes them into
+A full run takes about two hours, and writes its plots into docs/performance. Any other run writes them into
 build/bench, unless --output names another folder. The figures are saved in build/bench/isolation.json, or as --save
-says. A missed target is no failure. This run takes about 4 minutes:
+says. A missed target is no failure. This run of the main targets takes about 4 minutes:
 
-  make bench-isolation ARGS="--setups one --seconds 2 --rounds 2 --against OLD_BINARY"
+  make bench-isolation ARGS="--setups one follower --floods set-pipe sort scripts --modes old kiwi low --rounds 1 \\
+                             --against OLD_BINARY"
 """
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import pathlib
 import signal
 import sys
 import tempfile
+import threading
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from statistics import median
 
@@ -28,12 +35,15 @@ import report
 from run import BUILD, STOP_SIGNALS, Bench, Side, add_choice, exit_cleanly, find_peer
 from runtime import Load
 from testing import paths
+from testing.resp import ok
 from testing.server import NO_DISK, Server
 from testing.wait import wait_until
 from workloads import Workload
 
 KEYS, LIST_LENGTH = 100_000, 50_000
-WARM_UP_SECONDS = 0.4
+WARM_UP_SECONDS = 1  # A flood steps back within this time, and the requests that it had queued drain.
+SCRAPE = [("PING",), ("INFO", "all"), ("CONFIG", "GET", "maxmemory"), ("DBSIZE",), ("SLOWLOG", "LEN")]
+TURN_NUMBERS = itertools.count()
 INLINE = "runtime.inline-execution"
 # The rates have no common divisor, so a GET arrives at every moment between two SETs. A request waits behind another
 # one of its connection only after half a second.
@@ -46,7 +56,10 @@ P99_TO_VALKEY_MAX = {"get": 0.2, "set": 0.5}
 WAIT_TO_SCRIPT_MAX = 2
 LOW_RATE_MIN = 0.3
 LOW_RATE_ALONE_MIN = 0.7
-RATE_TO_OLD_MIN = 0.95
+HEAVY_P99_TO_LOW_MAX = 2
+HEAVY_P99_TO_VALKEY_MAX = {"get": 0.25, "set": 0.5}
+HEAVY_RATE_TO_OLD_MIN = 0.75
+EXPORTER_RATE_TO_OLD_MIN = 0.97
 
 
 @dataclass(frozen=True)
@@ -74,6 +87,7 @@ class Mode:
     server: str
     low: bool = False
     victim: bool = True
+    exporter: bool = False
 
 
 FLOODS = {
@@ -99,6 +113,8 @@ MODES = {
     "low": Mode("Kiwi, flood Low", "kiwi", low=True),
     "alone": Mode("Kiwi, no victim", "kiwi", victim=False),
     "low-alone": Mode("Kiwi, flood Low, no victim", "kiwi", low=True, victim=False),
+    "old-exporter": Mode("old Kiwi, only an exporter", "old", victim=False, exporter=True),
+    "exporter": Mode("Kiwi, only an exporter", "kiwi", victim=False, exporter=True),
     "no-inline": Mode("Kiwi, `inline-execution no`", "no-inline"),
 }
 
@@ -146,22 +162,53 @@ def prefer(process):
     return True
 
 
+def add_user(nodes: list[Server], role: str) -> str:
+    """Returns a new user that all nodes know. Kiwi would remember the load of a user from an earlier turn."""
+    name = f"{role}{next(TURN_NUMBERS)}"
+    ok(nodes[0].command("ACL", "SETUSER", name, "on", "nopass", "~*", "+@all"))
+    for node in nodes:
+        wait_until("the node knows the user", lambda: node.command("AUTH", name, "any") == "OK")
+    return name
+
+
+@contextlib.contextmanager
+def exporting(node: Server, user: str) -> Iterator[None]:
+    done = threading.Event()
+
+    def scrape() -> None:
+        with node.client(60) as client:
+            ok(client.command("AUTH", user, "any"))
+            while not done.wait(0.25):
+                client.pipeline(SCRAPE)
+
+    thread = threading.Thread(target=scrape)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
 def run_turn(args, nodes, setup, flood, mode):
     """Returns the figures of the classes "flood", "get" and "set", as far as the turn has them."""
     seconds = args.seconds if mode.victim else args.seconds / 2  # A rate needs less time than a p99.
     loads, figures = [], {}
     with contextlib.ExitStack() as stack:
-        def connect(node, classes):
+        def connect(node, role, classes):
+            user = add_user(nodes, role)
             loads.append(Load([args.load_client, str(nodes[node].port), str(seconds), "--warm-up", str(WARM_UP_SECONDS),
-                               "--hold", *classes], seconds))
+                               "--hold", *(f"{each},user={user}" for each in classes)], seconds))
             stack.callback(loads[-1].process.kill)
             loads[-1].wait_connected()
 
         if flood.load:
-            connect(setup.flood_node, [f"flood:{flood.load},keys={KEYS}{',priority=low' * mode.low}"])
+            connect(setup.flood_node, "job", [f"flood:{flood.load},keys={KEYS}{',priority=low' * mode.low}"])
         if mode.victim:
-            connect(setup.victim_node, VICTIM.values())
+            connect(setup.victim_node, "shop", VICTIM.values())
             figures["real_time"] = prefer(loads[-1].process)
+        if mode.exporter:
+            stack.enter_context(exporting(nodes[setup.flood_node], add_user(nodes, "exporter")))
         for load in loads:
             load.go()
         for load in loads:
@@ -217,7 +264,7 @@ def classes_of(turn):
 
 
 def turn_line(turn):
-    parts = [f"{turn['setup']:15} {turn['name']:11} {turn['mode']:9}",
+    parts = [f"{turn['setup']:15} {turn['name']:11} {turn['mode']:12}",
              f"flood {turn['flood']['rate'] if 'flood' in turn else 0:9,.0f}/s"]
     parts += [f"{kind.upper()} p50 {turn[kind]['p50_ms']:6.2f} p99 {turn[kind]['p99_ms']:6.1f} ms"
               for kind in VICTIM if kind in turn]
@@ -267,6 +314,10 @@ def ratios(results, flood):
     def rate(mode, baseline):
         return results.ratio(flood, mode, baseline, "flood", "rate")
 
+    for kind in VICTIM if FLOODS[flood].load else ():
+        for baseline, most in (("low", HEAVY_P99_TO_LOW_MAX), ("valkey", HEAVY_P99_TO_VALKEY_MAX[kind])):
+            yield (f"{kind.upper()}'s p99 without priorities, to that of {MODES[baseline].title}",
+                   results.ratio(flood, "kiwi", baseline, kind, "p99_ms"), None, most)
     for kind in VICTIM:
         for baseline, most in (("old", P99_TO_OLD_MAX), ("valkey", P99_TO_VALKEY_MAX[kind])):
             yield (f"{kind.upper()}'s p99 with the flood Low, to {MODES[baseline].title}'s",
@@ -274,14 +325,16 @@ def ratios(results, flood):
                    most if FLOODS[flood].short_commands else None)
     if flood == "scripts":
         # Scripts that write run one at a time, so their rate gives the duration of one.
-        script_ms = divide(1000, results.median(flood, "kiwi", "flood", "rate"))
+        script_ms = divide(1000, results.median(flood, "alone", "flood", "rate"))
         commit_ms = results.median("idle", "kiwi", "set", "p50_ms")
         yield ("SET's p50 with the flood Low, to one script and one commit",
                divide(results.median(flood, "low", "set", "p50_ms"), script_ms and commit_ms and script_ms + commit_ms),
                None, WAIT_TO_SCRIPT_MAX)
     yield "the flood's rate, Low to no priorities", rate("low", "kiwi"), LOW_RATE_MIN, None
     yield "the flood's rate alone, Low to no priorities", rate("low-alone", "alone"), LOW_RATE_ALONE_MIN, None
-    yield "the flood's rate without priorities, to old Kiwi's", rate("kiwi", "old"), RATE_TO_OLD_MIN, None
+    yield "the flood's rate without priorities, to old Kiwi's", rate("kiwi", "old"), HEAVY_RATE_TO_OLD_MIN, None
+    yield ("the rate of one user beside an exporter, to old Kiwi's", rate("exporter", "old-exporter"),
+           EXPORTER_RATE_TO_OLD_MIN, None)
     yield "the flood's rate, `inline-execution no` to `yes`", rate("no-inline", "kiwi"), None, None
     if flood == "idle":
         for kind in VICTIM:
@@ -340,7 +393,7 @@ def parse_arguments():
     add_choice(parser, "--floods", FLOODS)
     add_choice(parser, "--setups", SETUPS)
     add_choice(parser, "--modes", MODES)
-    add("--seconds", type=float, default=5, help="the duration of each turn")
+    add("--seconds", type=float, default=10, help="the duration of each turn; a p99 needs 1,000 requests, or 5 s")
     add("--rounds", type=int, default=3)
     add("--dir", help="the folder for the servers' data (default: the temporary folder)")
     add("--save", type=pathlib.Path, default=BUILD / "isolation.json", metavar="JSON")

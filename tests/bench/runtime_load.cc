@@ -6,6 +6,7 @@
 //   --hold: when all are connected, says so and waits for a line on its standard input.
 //   CLASS: NAME:key=value,…
 //     priority=high|normal|low  sent as CLIENT PRIORITY; without it the connection says nothing
+//     user=NAME                 logs in as this ACL user, which needs no password
 //     connections=1             of this class
 //     depth=1                   commands a pipeline
 //     mix=get                   words joined by +, taken by turns; word*3 is three turns:
@@ -61,6 +62,7 @@ std::vector<std::string> Split(std::string_view text, char separator) {
 struct ClassSpec {
   std::string name;
   std::string priority;
+  std::string user;
   std::string key_name = "c";
   int connections = 1;
   int depth = 1;
@@ -95,6 +97,8 @@ ClassSpec ParseClass(const std::string& text) {
     const std::string value = at == std::string::npos ? "" : pair.substr(at + 1);
     if (key == "priority") {
       spec.priority = value;
+    } else if (key == "user") {
+      spec.user = value;
     } else if (key == "connections") {
       spec.connections = std::atoi(value.c_str());
     } else if (key == "depth") {
@@ -167,7 +171,8 @@ class LoadClass {
       c.fd = Connect(port);
       c.poll = poll;
       c.number = i;
-      ChoosePriority(c);
+      if (!spec_.user.empty()) SetUp(c, {"AUTH", spec_.user, "any"});
+      if (!spec_.priority.empty()) SetUp(c, {"CLIENT", "PRIORITY", spec_.priority});
       fcntl(c.fd, F_SETFL, O_NONBLOCK);
       epoll_event event{};
       event.events = EPOLLIN;
@@ -263,15 +268,14 @@ class LoadClass {
   }
 
  private:
-  void ChoosePriority(const Connection& c) const {
-    if (spec_.priority.empty()) return;
+  static void SetUp(const Connection& c, const std::vector<std::string_view>& command) {
     std::string out;
-    AppendCommand({"CLIENT", "PRIORITY", spec_.priority}, &out);
+    AppendCommand(command, &out);
     std::array<char, 64> answer{};
     if (send(c.fd, out.data(), out.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(out.size()) ||
         recv(c.fd, answer.data(), answer.size() - 1, 0) <= 0 ||
         std::string_view(answer.data()) != "+OK\r\n") {
-      Fail("CLIENT PRIORITY: " + std::string(answer.data()));
+      Fail(std::string(command[0]) + ": " + answer.data());
     }
   }
 

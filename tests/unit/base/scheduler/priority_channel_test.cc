@@ -52,7 +52,7 @@ TEST(PriorityChannel, ClaimStopsAtTheLowestPriority) {
 }
 
 TEST(PriorityChannel, AFullPriorityStillTakesTasks) {
-  PriorityChannel channel({.capacity = {SIZE_MAX, 1, 1, 1}});
+  PriorityChannel channel({.capacity = {SIZE_MAX, 1, 1, 0, 1}});
   Numbered task;
   EXPECT_FALSE(channel.full(Priority::kLow));
   for (int i = 0; i < 2; ++i) channel.Push(&task, Priority::kLow);

@@ -205,7 +205,7 @@ TEST(WorkerPool, CountsThreadTime) {
 TEST(WorkerPool, ResizedUnderLoadLosesNothing) {
   constexpr int kTasks = 30'000;
   ChannelOptions options;
-  options.capacity = {64, 64, 64, 64};  // keeps the producer going while the pool changes
+  options.capacity = {64, 64, 64, 0, 64};  // keeps the producer going while the pool changes
   PriorityChannel channel(options);
   WorkerPool pool(&channel, "pool");
   std::atomic<int> runs{0};

@@ -15,12 +15,13 @@ class ForwardedWrite final : public Proposal {
  public:
   explicit ForwardedWrite(std::string records) : records_(std::move(records)) {}
   std::string_view records() const override { return records_; }
-  scheduler::Priority priority() const override { return scheduler::Priority::kNormal; }
+  scheduler::Priority priority() const override { return level; }
   bool slow() const override { return false; }
   void Failed(ProposalError) override {}
   EntryTrace trace() const override { return {.id = trace_id}; }
 
   std::string trace_id;
+  scheduler::Priority level = scheduler::Priority::kNormal;
 
  private:
   const std::string records_;
@@ -61,6 +62,21 @@ TEST(Forwarding, DamagedRecordRefusesWholeMessage) {
   for (const auto& [sequence, error] : answer.refusals)
     EXPECT_EQ(error, ProposalError::kUnreadable);
   EXPECT_FALSE(answer.incomplete);
+}
+
+TEST(Forwarding, PrioritiesKeepTheBitsOfVersion13) {
+  constexpr size_t kFlagsAt = 12;
+  const int bits[] = {1, 2, 2, 3};
+  for (size_t i = 0; i < scheduler::kClientPriorities.size(); ++i) {
+    ForwardedWrite write(Set("a"));
+    write.level = scheduler::kClientPriorities[i];
+    const std::string message = Forward({&write});
+    EXPECT_EQ(message[kFlagsAt] & 3, bits[i]);
+    const auto read = Decode(message, kNobodyAnswers);
+    ASSERT_TRUE(read.ok());
+    EXPECT_EQ(read->front()->priority(), write.level);
+    read->front()->Release();
+  }
 }
 
 TEST(Forwarding, CarriesTraceIds) {

@@ -8,7 +8,7 @@ namespace {
 using scheduler::kSliceNs;
 using scheduler::Priority;
 constexpr int64_t kMs = 1'000'000;
-constexpr auto kOnlyLow = SetOf(Priority::kLow);
+constexpr auto kHeavyAndLow = SetOf(Priority::kHeavy) | SetOf(Priority::kLow);
 
 TEST(LogWindow, CountsTheCostThatIsNotApplied) {
   LogWindow window;
@@ -31,17 +31,17 @@ TEST(LogWindow, FollowsTheShortestRecentCommit) {
 
 TEST(LogWindow, LimitsNormalOnlyForAMinuteAfterAHighWrite) {
   LogWindow window;
-  EXPECT_EQ(window.RoomAt(0, 0).limited, kOnlyLow);
+  EXPECT_EQ(window.RoomAt(0, 0).limited, kHeavyAndLow);
   window.OnHighWrite(0);
-  EXPECT_EQ(window.RoomAt(0, 59'000 * kMs).limited, kOnlyLow | SetOf(Priority::kNormal));
-  EXPECT_EQ(window.RoomAt(0, 61'000 * kMs).limited, kOnlyLow);
+  EXPECT_EQ(window.RoomAt(0, 59'000 * kMs).limited, kHeavyAndLow | SetOf(Priority::kNormal));
+  EXPECT_EQ(window.RoomAt(0, 61'000 * kMs).limited, kHeavyAndLow);
 }
 
 TEST(LogWindow, ALateVoterLeavesLowItsFloor) {
   LogWindow window;
   window.OnAppended(1, kSliceNs, 0);
   window.OnApplyLag(2, 6 * kMs, 3, 0);
-  EXPECT_EQ(window.RoomAt(1, 9 * kMs).held, kOnlyLow);
+  EXPECT_EQ(window.RoomAt(1, 9 * kMs).held, kHeavyAndLow);
   EXPECT_EQ(window.RoomAt(1, 10 * kMs).held, 0u);
   window.OnApplyLag(2, 2000 * kMs, 3, 0);
   EXPECT_EQ(window.RoomAt(1, 0).held, 0u) << "a sick minority is ignored";
