@@ -3,6 +3,7 @@
 #include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -30,10 +31,13 @@ constexpr size_t kPinnedReadsMax = 8;
 // This much input is never queued, so that simple reads, health checks and SCRIPT KILL pass a burst
 // of writes.
 constexpr int kSmallInputBytes = 1024;
-// One connection is charged at most this fraction of the limit on held input, so that a single huge
-// request holds up nobody else.
-constexpr size_t kHoldersMin = 4;
 constexpr int kMaxDiscards = 16;
+
+// Returns true if the peer of a Unix socket has closed both directions. TCP cannot tell.
+bool HasHungUp(int fd) {
+  pollfd entry = {.fd = fd, .events = 0, .revents = 0};
+  return ::poll(&entry, 1, 0) == 1 && (entry.revents & POLLHUP) != 0;
+}
 
 }  // namespace
 
@@ -86,6 +90,7 @@ bool Connection::Attach() {
 void Connection::OnEvent(void* owner, int status, int events) {
   auto* self = static_cast<Connection*>(owner);
   if (self->state_ != State::kOpen) return;
+  if (status < 0 || (events & UV_DISCONNECT) != 0) self->NoteHangUp();
   if (status < 0) {
     int error = 0;
     socklen_t length = sizeof error;
@@ -133,14 +138,35 @@ bool Connection::AwaitTurn() {
   return awaits_turn_ = true;
 }
 
-bool Connection::AwaitRoom() {
-  if (!loop_->input_full() && loop_->queued.empty()) return false;
+bool Connection::AwaitRoom(InputRoom::Lane granted) {
+  InputRoom& room = loop_->room;
+  if (!room.crowded()) return false;
   int arrived = 0;
   if (::ioctl(fd_, FIONREAD, &arrived) != 0 || arrived <= kSmallInputBytes) return false;
-  loop_->queued.push_back(this);
+  const size_t announced = read_hint_ == kReadAhead ? 0 : read_hint_;
+  const InputRoom::Lane lane = InputRoom::LaneOf(
+      priority_, std::max(input_.size() + static_cast<size_t>(arrived), announced));
+  if (lane == granted || room.Passes(lane)) return false;
+  last_queued_ns_ = SystemClock().MonotonicNs();
+  if (first_queued_ns_ == 0) first_queued_ns_ = last_queued_ns_;
+  room.Add(lane, {first_queued_ns_, this});
+  queued_lane_ = lane;
   queued_ = true;
   UpdateWatch(/*stop_reading=*/true);
   return true;
+}
+
+void Connection::LeaveQueue() {
+  if (!std::exchange(queued_, false)) return;
+  loop_->room.Remove(queued_lane_, {first_queued_ns_, this});
+  queued_ns_ += SystemClock().MonotonicNs() - last_queued_ns_;
+}
+
+void Connection::NoteHangUp() {
+  if (!queued_ || std::exchange(hung_up_, true)) return;
+  UpdateWatch(/*stop_reading=*/true);
+  if (handler_ != nullptr)
+    handler_->OnHangUp(*this, queued_ns_ + SystemClock().MonotonicNs() - last_queued_ns_);
 }
 
 void Connection::TakeTurn() {
@@ -148,22 +174,28 @@ void Connection::TakeTurn() {
   if (!open() || !reading() || AwaitRoom()) return;
   UpdateWatch(/*stop_reading=*/false);
   ReadInput();
+  // The peer may have left meanwhile. The handler must learn that before it runs the requests.
+  if (loop_->woke_ns.load(std::memory_order_relaxed) - readable_ns_ > kHalfCloseNs && open() &&
+      reading() && !loop_->room.crowded())
+    ReadInput();
 }
 
 // Does not wait for a turn, because other connections would have taken the room by then.
 void Connection::EndQueueing() {
-  queued_ = false;
-  if (!open() || !reading()) return;
+  LeaveQueue();
+  if (!open()) return;
   UpdateWatch(/*stop_reading=*/false);
-  ReadInput();
+  if (reading()) ReadInput(nullptr, queued_lane_);
 }
 
 void Connection::HoldInput(size_t bytes) {
-  bytes = std::min(bytes, loop_->held_input_max.load(std::memory_order_relaxed) / kHoldersMin);
-  loop_->held_input += bytes - std::exchange(held_input_, bytes);
+  loop_->room.Release(held_lane_, std::exchange(held_input_, 0));
+  if (bytes == 0) return;
+  held_lane_ = InputRoom::LaneOf(priority_, bytes);
+  held_input_ = loop_->room.Hold(held_lane_, bytes);
 }
 
-void Connection::ReadInput(const BatchedRead* batched) {
+void Connection::ReadInput(const BatchedRead* batched, InputRoom::Lane granted) {
   const size_t chunk = loop_->options.read_chunk_bytes;
   for (size_t total = 0;;) {
     const size_t bytes = Read(std::exchange(batched, nullptr));
@@ -175,6 +207,8 @@ void Connection::ReadInput(const BatchedRead* batched) {
     const bool more = pinned_ ? bytes >= chunk && total < kPinnedReadsMax * chunk
                               : incomplete && bytes >= kSlabCarryMax && total < kMaxReadBytes;
     if (!more || !open() || !reading()) return;
+    // The request may be larger than its first bytes have shown.
+    if (!pinned_ && AwaitRoom(granted)) return;
   }
 }
 
@@ -215,6 +249,21 @@ size_t Connection::Read(const BatchedRead* batched) {
   return 0;
 }
 
+// The kernel knows when the last data and the FIN, which is also an ACK, have arrived. It notes no
+// time for a reset, and counts the closing alert of TLS as data.
+int64_t Connection::SilenceBeforeEndNs(int64_t idle_ns) const {
+  if (is_unix()) {
+    const int64_t turn_ns = loop_->woke_ns.load(std::memory_order_relaxed) - readable_ns_;
+    return HasHungUp(fd_) ? std::max(idle_ns, turn_ns) : 0;
+  }
+  tcp_info info = {};
+  socklen_t length = sizeof info;
+  if (::getsockopt(fd_, IPPROTO_TCP, TCP_INFO, &info, &length) != 0) return 0;
+  const int64_t since_input_ns = std::max<int64_t>(idle_ns, info.tcpi_last_data_recv * kNsPerMs);
+  const int64_t since_end_ns = broken_ ? 0 : info.tcpi_last_ack_recv * kNsPerMs;
+  return std::min<int64_t>(since_input_ns, info.tcpi_last_data_sent * kNsPerMs) - since_end_ns;
+}
+
 ssize_t Connection::Receive() {
   const size_t room = std::min(input_.room(), kMaxReadBytes);
   ssize_t n =
@@ -246,7 +295,7 @@ ssize_t Connection::Receive(const BatchedRead& batched) {
   std::memcpy(input_.tail(), batched.buffer.data(), bytes);
   input_.Commit(bytes);
   // A pipeline that is cut here would become two batches. The next poll reports an end of input.
-  const bool reads_rest = bytes == batched.buffer.size() && !loop_->input_full();
+  const bool reads_rest = bytes == batched.buffer.size() && !loop_->room.crowded();
   return reads_rest ? n + std::max<ssize_t>(0, Receive()) : n;
 }
 
@@ -294,7 +343,8 @@ void Connection::ResumeReading() {
 
 void Connection::UpdateWatch(bool stop_reading) {
   const bool read = stop_reading ? false : (reading() || (poller_->watched() & UV_READABLE));
-  poller_->Watch((read ? UV_READABLE : 0) | (backlogged_ && !suspended() ? UV_WRITABLE : 0));
+  poller_->Watch((read ? UV_READABLE : 0) | (queued_ && !hung_up_ ? UV_DISCONNECT : 0) |
+                 (backlogged_ && !suspended() ? UV_WRITABLE : 0));
 }
 
 // --- output ---
@@ -479,7 +529,7 @@ void Connection::LeaveLoop() {
 
 void Connection::LeaveList() {
   if (close_after_flush_) --loop_->lingering;
-  if (std::exchange(queued_, false)) std::erase(loop_->queued, this);
+  LeaveQueue();
   if (std::exchange(awaits_turn_, false)) {
     for (std::deque<Connection*>& waiting : loop_->turns) std::erase(waiting, this);
   }

@@ -24,6 +24,7 @@
 #include "base/scheduler/priority.h"
 #include "base/status.h"
 #include "net/buffers.h"
+#include "net/input_room.h"
 #include "net/loop.h"
 #include "net/socket.h"
 #include "net/tls/session.h"
@@ -52,6 +53,10 @@ class Connection final : private LoopTask {
     virtual void OnEndOfInput(Connection& connection) {
       connection.Close(Status(StatusCode::kNetwork, "closed by the peer"));
     }
+    // The peer has closed at least its sending side, after its input had waited `queued_ns` for
+    // room (HoldInput). That input is still delivered in its turn. Called at most once. An end
+    // that follows more input than the socket takes shows only once that input is read.
+    virtual void OnHangUp(Connection& /*connection*/, int64_t /*queued_ns*/) {}
     // The socket has failed, as after a reset by the peer. If the handler leaves the connection
     // open, its output is discarded, and it gets the input that arrived before, and OnEndOfInput.
     virtual void OnBroken(Connection& connection, const Status& reason) {
@@ -105,15 +110,27 @@ class Connection final : private LoopTask {
   }
   // Says how many bytes of this connection's input the handler is working on. While a loop's
   // handlers hold LoopOptions::held_input_bytes_max, connections with more than a small request to
-  // read are queued, and their bytes stay in the sockets. So do not hold input during a wait of
-  // unbounded length. A move resets the number to 0.
+  // read are queued (input_room.h), and their bytes stay in the sockets. So do not hold input
+  // during a wait of unbounded length. A move resets the number to 0.
   void HoldInput(size_t bytes);
+  // Returns how long input has been queued since the last call. Call this for each complete
+  // request, because until then the connection keeps its place in the queue.
+  int64_t TakeQueuedNs() {
+    if (!queued_) first_queued_ns_ = 0;
+    return std::exchange(queued_ns_, 0);
+  }
+  bool hung_up() const { return hung_up_; }  // OnHangUp has been called.
   // Returns true while input waits in the socket, for the limit of HoldInput or for a turn.
   bool queued() const { return queued_ || awaits_turn_; }
-  // Returns the monotonic time at which the loop noticed the latest input, or the end of input.
-  int64_t readable_ns() const { return readable_ns_; }
+  // A peer that closes only its sending side does so at once, so it is silent for less than this.
+  static constexpr int64_t kHalfCloseNs = 75'000'000;
+  // Returns how long no data had passed when the input ended, however late the loop has noticed
+  // that. Call this in OnEndOfInput. `idle_ns` is the time since the handler last read or wrote.
+  // Costs a system call.
+  int64_t SilenceBeforeEndNs(int64_t idle_ns) const;
   // Sets the priority in whose turns the connection is read (Loop::SliceFrom). Initially Normal.
   void SetPriority(scheduler::Priority priority) { priority_ = priority; }
+  scheduler::Priority priority() const { return priority_; }
   // Stops reading and sending for `ms` milliseconds; 0 does nothing. Afterwards, OnDrained is
   // called once all output has been sent.
   void Suspend(int64_t ms);
@@ -182,8 +199,12 @@ class Connection final : private LoopTask {
   void OnReadable();
   // Each returns true if it has put the connection into its list.
   bool AwaitTurn();
-  bool AwaitRoom();
-  void ReadInput(const BatchedRead* batched = nullptr);
+  bool AwaitRoom(InputRoom::Lane granted = InputRoom::kNoLane);
+  void LeaveQueue();
+  void NoteHangUp();
+  // `granted` is the lane in which the connection has just had its turn.
+  void ReadInput(const BatchedRead* batched = nullptr,
+                 InputRoom::Lane granted = InputRoom::kNoLane);
   size_t Read(const BatchedRead* batched);
   void PrepareRead();
   // Reads once into input_, and returns what recv would.
@@ -211,9 +232,12 @@ class Connection final : private LoopTask {
   bool pinned_ = false;
   bool paused_ = false;
   bool reported_ = false;     // The connection is in Loop::Impl::readable.
-  bool queued_ = false;       // The connection is in Loop::Impl::queued.
+  bool queued_ = false;       // The connection waits in Loop::Impl::room.
   bool awaits_turn_ = false;  // The connection is in Loop::Impl::turns.
   scheduler::Priority priority_ = scheduler::Priority::kNormal;
+  InputRoom::Lane queued_lane_ = 0;
+  InputRoom::Lane held_lane_ = 0;
+  bool hung_up_ = false;
   bool input_ended_ = false;
   bool broken_ = false;  // The socket has failed, and only its remaining input is of use.
   bool close_after_flush_ = false;
@@ -228,7 +252,10 @@ class Connection final : private LoopTask {
   size_t held_input_ = 0;
   OutputQueue output_;
   Status close_reason_;
-  int64_t readable_ns_ = 0;
+  int64_t readable_ns_ = 0;      // When the loop noticed the latest input.
+  int64_t first_queued_ns_ = 0;  // Decides the place in the queue. 0 if the request has not waited.
+  int64_t last_queued_ns_ = 0;
+  int64_t queued_ns_ = 0;  // The sum of the request's waits that have ended.
   int64_t linger_until_ns_ = 0;
   int64_t suspended_until_ns_ = 0;
   uv_timer_s* suspend_timer_ = nullptr;  // Owned by libuv until its close callback.

@@ -132,7 +132,7 @@ void Loop::Impl::ReadReadable() {
 
 // The handlers get their input in the order of `group`, whichever way it is read.
 void Loop::Impl::ReadTogether(std::span<Connection* const> group) {
-  if (!batch.Pays(group.size()) || input_full() || !queued.empty()) {
+  if (!batch.Pays(group.size()) || room.crowded()) {
     for (Connection* const connection : group) connection->ReadReported(nullptr);
     return;
   }
@@ -176,17 +176,13 @@ void Loop::Impl::EndIteration() {
 }
 
 void Loop::Impl::ReadQueued() {
-  while (!queued.empty() && !input_full()) {
-    Connection* const connection = queued.front();
-    queued.pop_front();
-    connection->EndQueueing();
-  }
-  waiting.store(queued.size() + turns[static_cast<size_t>(scheduler::Priority::kNormal)].size(),
+  while (Connection* const connection = room.Next()) connection->EndQueueing();
+  waiting.store(room.waiting() + turns[static_cast<size_t>(scheduler::Priority::kNormal)].size(),
                 std::memory_order_relaxed);
 }
 
 bool Loop::Impl::DecideToBlock(bool work_left) {
-  if (!queued.empty() && !input_full()) return false;
+  if (room.Next() != nullptr) return false;
   if (work_left || !dirty.empty() || !leaving.empty() || !after_output.empty()) return false;
   sleeping.store(true, std::memory_order_seq_cst);
   // Check again after setting `sleeping`: a concurrent Post or Wake either sees that flag or is
@@ -424,6 +420,8 @@ LoopStats Loop::stats() const {
 }
 
 void Loop::SliceFrom(scheduler::Priority first) { impl_->sliced_from = first; }
+
+void Loop::SetRefused(scheduler::PrioritySet refused) { impl_->room.SetRefused(refused); }
 
 scheduler::PrioritySet Loop::waiting_priorities() const {
   scheduler::PrioritySet set = 0;

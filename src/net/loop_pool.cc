@@ -219,7 +219,7 @@ Status LoopPool::Resize(int loops) {
       }
       impl_->wanted = std::min(serving, loops);
       const size_t share = impl_->options.held_input_bytes_max / static_cast<size_t>(loops);
-      for (const MemberPtr& m : impl_->members) m->loop.impl().held_input_max = share;
+      for (const MemberPtr& m : impl_->members) m->loop.impl().room.SetBytesMax(share);
     }
     KIWI_RETURN_IF_ERROR(grown);
     impl_->Rebalance();

@@ -1,14 +1,17 @@
 #include "request/batch_parser.h"
 
 #include <algorithm>
+#include <memory>
 #include <span>
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
 #include "commands/core/renames.h"
+#include "request/batch/dispatcher.h"
 
 namespace kiwi::request {
 
@@ -21,21 +24,27 @@ namespace {
 // The parser's span, the batch's view, and the copy of one while its vector grows.
 constexpr size_t kBytesPerArgument = 48;
 
-// Returns true if a request that needs `bytes` for its input should wait until other requests have
-// released their memory.
-bool AwaitsOtherRequests(uint64_t bytes) {
+// Returns true if a request that needs `bytes` for its input should wait until the `admitted` ones
+// have released their memory. It never waits for transactions, pipelines or unread replies, which
+// stay as long as their clients like.
+bool AwaitsOtherRequests(uint64_t bytes, uint64_t admitted) {
+  if (admitted == 0) return false;
   memory::Account& account = memory::Account::OfProcess();
-  const uint64_t capacity = account.Capacity();
-  const uint64_t others = account.reserved(memory::Use::kInput) +
-                          account.reserved(memory::Use::kWrites) +
-                          account.reserved(memory::Use::kReplies);
-  // If the others hold at most a quarter of the capacity, waiting for them would gain little.
-  const bool others_hold_much = others > capacity / 4;
-  // Half of the capacity should stay free for the writes and replies of the requests already read.
-  const bool leaves_too_little = others + bytes > capacity / 2;
-  // The capacity grows by at most `others`, so a larger request would wait in vain.
-  const bool may_fit_later = bytes < capacity + others;
+  const uint64_t others = admitted + account.reserved(memory::Use::kWrites);
+  const uint64_t room = std::min(account.Capacity(), account.Available() + others);
+  // If the others hold at most a quarter of the room, waiting for them would gain little.
+  const bool others_hold_much = others > room / 4;
+  // Half of the room should stay free for the writes and replies of the requests already read.
+  const bool leaves_too_little = others + bytes > room / 2;
+  // The room grows by at most `others`, so a larger request would wait in vain.
+  const bool may_fit_later = bytes < room + others;
   return others_hold_much && leaves_too_little && may_fit_later;
+}
+
+// The queue belongs to the process, like the account.
+MemoryQueue* LargeRequests() {
+  static auto* const queue = new MemoryQueue(AwaitsOtherRequests);
+  return queue;
 }
 
 // Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
@@ -52,7 +61,11 @@ bool BatchParser::Parse(net::Connection& connection, Requests& requests, const S
   while (!any && !failed_ && connection.input().Pull(parser_.bytes_wanted()))
     any = ParseInput(connection, requests, slices);
   connection.SetReadHint(parser_.bytes_wanted());
-  if (any) waits_ = 0;
+  if (any || skipping_) {
+    EndWait();
+    overdue_ = false;
+    if (place_ != nullptr && (skipping_ || !place_->admitted())) place_.reset();
+  }
   parsed_bytes_ = requests.bytes_held() + requests.arg_count() * sizeof(std::string_view);
   if (any || !parser_.can_skip() || skipping_) {
     const size_t bytes = parsed_bytes_ + connection.input().size();
@@ -133,8 +146,6 @@ bool BatchParser::ParseInput(net::Connection& connection, Requests& requests,
 bool BatchParser::ReservePartial(net::Connection& connection) {
   // A client must not take the whole account by announcing a value.
   constexpr size_t kAnnouncedBytesMax = 8 << 20;
-  constexpr int64_t kRetryMs = 10;
-  constexpr int kWaitsMax = 300;
   const size_t arrived = connection.input().data().size();
   const size_t overhead = parser_.args_held() * kBytesPerArgument;
   const size_t held = connection.input().size() + overhead;
@@ -144,16 +155,44 @@ bool BatchParser::ReservePartial(net::Connection& connection) {
   }
   const size_t expected = std::max(arrived, std::min(parser_.bytes_wanted(), kAnnouncedBytesMax));
   const size_t bytes = held - arrived + 2 * expected;
-  if (waits_ < kWaitsMax && bytes > memory::Account::kSmallBytes) {
+  // Input that was read ahead is in memory already.
+  const bool in_socket = connection.input().size() == arrived;
+  if (in_socket && bytes > memory::Account::kSmallBytes && AwaitsTurn(connection, bytes)) {
+    if (!waits()) waits_since_ns_ = SystemClock().MonotonicNs();
     memory_.Resize(0);  // Requests that wait must not hold each other up.
-    if (AwaitsOtherRequests(bytes)) {
-      ++waits_;
-      connection.Suspend(kRetryMs);
-      return true;
-    }
-    waits_ = kWaitsMax;
+    return true;
   }
+  EndWait();
   return memory_.TryResize(bytes);
+}
+
+// A minor request passes the queue. It joins it after all if it grows to a major one.
+bool BatchParser::AwaitsTurn(net::Connection& connection, uint64_t bytes) {
+  if (overdue_) return false;
+  const bool has_passed = place_ != nullptr && place_->priority() == Priority::kCritical;
+  if (has_passed && bytes > place_->bytes() && !MemoryQueue::IsMinor(bytes)) place_.reset();
+  if (place_ == nullptr) {
+    net::Loop* const loop = &connection.loop();
+    place_ = std::make_unique<MemoryQueue::Place>(
+        LargeRequests(), MemoryQueue::IsMinor(bytes) ? Priority::kCritical : connection.priority(),
+        bytes, [loop, id = state_.id()] {
+          loop->PostFunction([loop, id] { LoopState::Of(*loop).OnMemoryTurn(id); });
+        });
+  }
+  place_->Resize(bytes);
+  return !place_->admitted();
+}
+
+void BatchParser::EndWait() {
+  if (waits()) waited_ns_ += SystemClock().MonotonicNs() - std::exchange(waits_since_ns_, 0);
+}
+
+void BatchParser::Tick(int64_t now_ns) {
+  constexpr int64_t kTurnNsMax = 3000 * kNsPerMs;
+  if (place_ == nullptr || !place_->admitted() || now_ns - place_->admitted_ns() < kTurnNsMax)
+    return;
+  place_.reset();
+  overdue_ = parser_.can_skip();
 }
 
 // Drops a request as it arrives. Closing the connection instead would hide the error from a client

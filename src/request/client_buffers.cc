@@ -10,9 +10,6 @@ namespace {
 
 constexpr size_t kUnauthenticatedInputMax = size_t{1} << 20;
 constexpr size_t kUnauthenticatedOutputMax = 64 << 10;
-// Read-ahead for a client stops while all other clients together hold more bytes than this. The
-// account alone would let clients that never read take half of a large machine.
-constexpr size_t kReadAheadOfOthers = 32 << 20;
 // A client is closed after this time if it reads no replies while its requests fill the input
 // buffer.
 constexpr int64_t kStuckMs = 10'000;
@@ -81,35 +78,50 @@ bool ClientBuffers::AwaitReader(size_t input, int64_t now_ns) {
     unread_since_ns_ = now_ns;
     backpressure_.unread.Begin(now_ns);
   }
-  const size_t others = backpressure_.read_ahead.fetch_add(input - read_ahead_) - read_ahead_;
-  read_ahead_ = input;
-  return input < InputLimit() && others <= kReadAheadOfOthers;
+  // The last eighth of the account stays free for the requests and replies of other clients.
+  memory::Account& account = memory::Account::OfProcess();
+  return input < InputLimit() && account.Available() > account.Capacity() / 8;
 }
 
 bool ClientBuffers::EndAwaitingReader(int64_t now_ns) {
   if (!awaits_reader()) [[likely]]
     return false;
   backpressure_.unread.End(std::exchange(unread_since_ns_, 0), now_ns);
-  backpressure_.read_ahead -= std::exchange(read_ahead_, 0);
   return true;
+}
+
+void ClientBuffers::CountHolding(size_t bytes) {
+  if (bytes <= kUnreservedClientBytes) bytes = 0;
+  if (bytes == held_bytes_) return;
+  if (held_bytes_ == 0) ++backpressure_.holders;
+  if (bytes == 0) --backpressure_.holders;
+  backpressure_.held_bytes += bytes - std::exchange(held_bytes_, bytes);
+}
+
+// Returns true if the client holds at least half as much as the average holder. The others have not
+// caused a shortage, and closing them would hardly help.
+bool ClientBuffers::IsLargeHolder() const {
+  return 2 * held_bytes_ * backpressure_.holders >= backpressure_.held_bytes;
 }
 
 // If a client's input buffer is full, it and the server would wait for each other forever. Any
 // other client may be as slow as it likes, until others need its memory.
-ClientLimit ClientBuffers::CheckProgress(net::Connection& connection, bool in_flight,
+ClientLimit ClientBuffers::CheckProgress(net::Connection& connection, bool has_request,
                                          int64_t now_ms) {
   const size_t input = connection.input().size();
   const size_t unsent = connection.unsent_bytes();
   const uint64_t moved = record_.input_bytes + input + record_.output_bytes - unsent;
   const bool awaits_server = connection.queued() || connection.suspended() ||
-                             (in_flight && !record_.Has(connection::ClientRecord::kWaits));
-  if (awaits_server || input + unsent + record_.queued_bytes <= kUnreservedClientBytes ||
+                             (has_request && !record_.Has(connection::ClientRecord::kWaits));
+  const size_t buffered = input + unsent + record_.queued_bytes;
+  CountHolding(buffered + record_.argument_bytes);
+  if (awaits_server || buffered <= kUnreservedClientBytes ||
       moved - progress_bytes_ > kUnreservedClientBytes) {
     progress_bytes_ = moved;
     progress_ms_ = now_ms;
   }
-  if (now_ms - progress_ms_ > kStalledMs &&
-      (ClientsExhaustMemory() || !memory::Account::OfProcess().Tolerates(unsent)))
+  if (now_ms - progress_ms_ > kStalledMs && ((ClientsExhaustMemory() && IsLargeHolder()) ||
+                                             !memory::Account::OfProcess().Tolerates(unsent)))
     return ClientLimit::kContainer;
   const bool full = awaits_reader() && input >= kMaxInputAhead && !connection.reading() &&
                     !state_.input_ended() && !state_.closing();

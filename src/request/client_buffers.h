@@ -28,6 +28,9 @@ class ClientBuffers {
         state_(*state),
         record_(*state->record),
         progress_ms_(record_.endpoint.created_ms) {}
+  ~ClientBuffers() { CountHolding(0); }
+  ClientBuffers(const ClientBuffers&) = delete;
+  ClientBuffers& operator=(const ClientBuffers&) = delete;
 
   // Returns the limit on buffered input, which is lower for unauthenticated clients, as in Redis.
   // Call this only while the batch is idle or paused.
@@ -47,11 +50,13 @@ class ClientBuffers {
   bool awaits_reader() const { return unread_since_ns_ != 0; }
 
   // Returns the limit for which a client that neither sends nor reads must be closed, if any. Call
-  // this once a second.
-  ClientLimit CheckProgress(net::Connection& connection, bool in_flight, int64_t now_ms);
+  // this once a second. `has_request` is true if a request runs, or waits for the server.
+  ClientLimit CheckProgress(net::Connection& connection, bool has_request, int64_t now_ms);
 
  private:
   connection::OutputLimit OutputLimitOfClass(bool in_flight) const;
+  void CountHolding(size_t bytes);
+  bool IsLargeHolder() const;
 
   const connection::ClientSettings& settings_;
   Backpressure& backpressure_;
@@ -59,7 +64,7 @@ class ClientBuffers {
   const connection::ClientRecord& record_;
   int64_t over_soft_since_ms_ = 0;
   int64_t unread_since_ns_ = 0;
-  size_t read_ahead_ = 0;        // This connection's share of Backpressure::read_ahead.
+  size_t held_bytes_ = 0;        // This connection's share of Backpressure::held_bytes.
   int64_t progress_ms_;          // When CheckProgress last saw progress.
   uint64_t progress_bytes_ = 0;  // The bytes received and sent until then.
   memory::Reservation unsent_memory_{memory::Use::kReplies};

@@ -8,6 +8,7 @@
 #include "base/process.h"
 #include "engine/engine.h"
 #include "engine/thread_state.h"
+#include "keyspace/spare_blocks.h"
 #include "request/batch/dispatcher.h"
 
 namespace kiwi::request {
@@ -43,9 +44,14 @@ void LoopDriver::SetUp(net::Loop& loop) {
   loop.SetContext(state);
   loop.SetEndOfIteration([this, &loop] { return RunTurn(loop); });
   loop.AddTimer(1000, [this, raw = state.get()] { raw->Tick(clock_->MonotonicNs() / 1'000'000); });
-  loop.AddTimer(1000, ReleaseThreadCache);
-  loop.AddTimer(kBreakerMs,
-                [this, raw = state.get()] { raw->watch().Sweep(clock_->MonotonicNs()); });
+  loop.AddTimer(1000, [] {
+    keyspace::ResetSpareBlocks(keyspace::kSpareBlockBytesMax);
+    ReleaseThreadCache();
+  });
+  loop.AddTimer(kBreakerMs, [this, raw = state.get()] {
+    raw->watch().Sweep(clock_->MonotonicNs());
+    raw->loop().SetRefused(breaker_->not_closed());
+  });
 }
 
 void LoopDriver::SetScheduling(const scheduler::SchedulingPolicy& policy,

@@ -194,7 +194,7 @@ void Session::Pump(int64_t now_ns) {
     batch_.Reset();
     state_.TrimReservation();
     tracer_.BeforeParsing();
-    connection_->SetPriority(state_.PriorityOf(nullptr));
+    connection_->SetPriority(state_.priority());
     const BatchParser::Slices slices = {path_.dispatcher.sliced_from(now_ns),
                                         std::max(scheduler::kSliceNs, home_->log_wait().ns() / 2)};
     const bool any = !parser_.failed() && parser_.Parse(*connection_, batch_.requests, slices);
@@ -655,7 +655,7 @@ void Session::UpdateRecord() {
   record_->active_ms.store(last_active_ms_, std::memory_order_relaxed);
   record_->db.store(state_.db(), std::memory_order_relaxed);
   record_->resp_version.store(state_.resp_version(), std::memory_order_relaxed);
-  record_->priority.store(static_cast<int>(state_.PriorityOf(nullptr)), std::memory_order_relaxed);
+  record_->priority.store(static_cast<int>(state_.priority()), std::memory_order_relaxed);
   record_->queued_commands.store(
       state_.in_transaction() ? static_cast<int>(state_.multi.queue.size()) : -1,
       std::memory_order_relaxed);

@@ -633,8 +633,8 @@ class Batch : public scheduler::Task, public raft::Proposal, public raft::ReadWa
   // waited for a key keeps its place before later ones, even if its user has stepped back.
   scheduler::Priority priority() const final {
     scheduler::Priority own = requests.priority();
-    if (own == scheduler::Priority::kHeavy && wait.waited() && wait.request >= pass.begin)
-        [[unlikely]]
+    if (own == scheduler::Priority::kHeavy && wait.waited() &&
+        wait.request == (watched.waits(Circuit::kLog) ? pass.begin : pass.next))
       own = scheduler::Priority::kNormal;
     return pass.held_reply == nullptr ? own : std::min(own, pass.held_reply->requests.priority());
   }

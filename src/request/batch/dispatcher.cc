@@ -97,6 +97,11 @@ void LoopState::CloseSession(uint64_t id, std::string_view reason) {
   if (found != sessions_.end()) found->second->CloseSoon(reason);
 }
 
+void LoopState::OnMemoryTurn(uint64_t id) {
+  const auto found = sessions_.find(id);
+  if (found != sessions_.end()) found->second->OnMemoryTurn();
+}
+
 void LoopState::Tick(int64_t now_ms) {
   std::vector<Member*> sessions;  // Iterate over a copy, because a tick may close sessions.
   sessions.reserve(sessions_.size());

@@ -46,10 +46,10 @@ class DeafClient:
 
 
 def test_writers_that_never_read_use_bounded_memory(start_cluster):
-    """Backpressure stops these clients. Neither the follower nor the leader buffers their requests, and both keep
-    serving other clients.
+    """Backpressure stops these clients at their input limit. Neither the follower nor the leader buffers further
+    requests, and both keep serving other clients.
     """
-    cluster = start_cluster(OPTIONS)
+    cluster = start_cluster(OPTIONS | {"client-query-buffer-limit": "1mb"})
     leader = cluster.leader()
     follower = cluster.followers()[0]
     value = random.Random(5).randbytes(100_000)

@@ -1,6 +1,7 @@
 #include "net/connection.h"
 
 #include <algorithm>
+#include <array>
 #include <atomic>
 #include <deque>
 #include <memory>
@@ -95,6 +96,29 @@ TEST(HeldInputTest, OnlySmallRequestsAreReadAtTheLimit) {
   EXPECT_EQ(large_echo.inputs, inputs);
   holders.back().Close();
   EXPECT_EQ(large.Receive(line.size()), line);
+}
+
+TEST(InputRoomTest, FreedRoomGoesByPriorityAndArrivalButEachLaneHasAFloor) {
+  using scheduler::Priority;
+  std::array<int64_t, 3> names = {};
+  const auto connection = [&](size_t i) { return reinterpret_cast<Connection*>(&names[i]); };
+  const InputRoom::Lane low = InputRoom::LaneOf(Priority::kLow, 100'000);
+  const InputRoom::Lane large = InputRoom::LaneOf(Priority::kNormal, 100'000);
+  const InputRoom::Lane small = InputRoom::LaneOf(Priority::kNormal, 2000);
+  InputRoom room(800);
+  for (const InputRoom::Lane lane : {low, large, large, small}) room.Hold(lane, 200);
+  room.Add(low, {1, connection(0)});
+  room.Add(small, {3, connection(2)});
+  room.Add(large, {2, connection(1)});
+  EXPECT_EQ(room.Next(), nullptr);
+  room.Release(large, 200);
+  EXPECT_EQ(room.Next(), connection(1));
+  room.Remove(large, {2, connection(1)});
+  EXPECT_EQ(room.Next(), connection(2));
+  room.Hold(large, 200);
+  room.Hold(large, 200);
+  room.Release(low, 200);
+  EXPECT_EQ(room.Next(), connection(0));
 }
 
 TEST_F(ConnectionTest, ReceivesLargeLineWithAnyHint) {
