@@ -102,6 +102,8 @@ inline constexpr OldRule kNoUserPriorities{kLevelOfVersion12};
 inline constexpr OldRule kUnguardedLibraries{kLevelOfVersion13};
 // DUMP of a stream states an unknown number of elements in each listpack.
 inline constexpr OldRule kUncountedListpacks{kLevelOfVersion13};
+// Users have no limits on their connections and their work.
+inline constexpr OldRule kNoUserLimits{kLevelOfVersion13};
 
 }  // namespace old
 }  // namespace kiwi::keyspace

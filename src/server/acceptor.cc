@@ -1,8 +1,10 @@
 #include "server/acceptor.h"
 
 #include <arpa/inet.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -138,7 +140,6 @@ std::vector<std::string> ClientPorts::addresses() const {
 
 namespace {
 
-constexpr std::string_view kTooManyClients = "-ERR max number of clients reached\r\n";
 constexpr std::string_view kProtectedMode =
     "-DENIED Kiwi is running in protected mode because protected mode is enabled and no password "
     "is set. In this mode connections are only accepted from the loopback interface. To connect "
@@ -166,7 +167,20 @@ bool IsPrivatePeer(const std::string& peer) {
          ((v6.s6_addr[0] & 0xfe) == 0xfc || IN6_IS_ADDR_LINKLOCAL(&v6));
 }
 
+size_t ReservedClients(const AcceptorOptions& options) {
+  const size_t max = options.max_clients;
+  if (options.reserved_clients >= 0)
+    return std::min(static_cast<size_t>(options.reserved_clients), max - 1);
+  return max < 16 ? 0 : std::clamp<size_t>(max / 10, 4, 32);
+}
+
 }  // namespace
+
+size_t SurplusConnectionsMax() {
+  rlimit files{};
+  (void)getrlimit(RLIMIT_NOFILE, &files);
+  return std::clamp<size_t>(files.rlim_max / 64, 16, 256);
+}
 
 Acceptor::Acceptor(connection::ClientRegistry* registry, backup::BackupFetches* backup_fetches,
                    sentinel::SentinelService* sentinel, const tls::Store* tls, Clock* clock,
@@ -178,6 +192,7 @@ Acceptor::Acceptor(connection::ClientRegistry* registry, backup::BackupFetches* 
       clock_(clock),
       services_(std::move(services)) {
   services_.logins = &logins_;
+  services_.clients = registry_;
   services_.on_closed = [this](const request::SessionState& session, const Status& reason) {
     OnSessionClosed(session, reason);
   };
@@ -195,18 +210,25 @@ Status Acceptor::Listen(net::Loop* loop, const AcceptorOptions& options, const P
 void Acceptor::Close() {
   if (ports_) ports_->Close();
   handshaker_.Stop();
+  surplus_handshaker_.Stop();
 }
 
-// Clients beyond maxclients are closed immediately, so that they do not hold a file descriptor
-// while waiting for a loop.
+// Refused clients are closed immediately, so that they do not hold a file descriptor while waiting
+// for a loop.
 bool Acceptor::Admit(int fd, bool tls) {
-  if (open_clients_.load() >= max_clients_.load()) {
+  if (open_clients_.load() >= max_clients_.load() + (has_reserve_ ? surplus_max_ : 0)) {
     services_.stats->Local().Add(request::Counter::kConnectionsRejected);
-    net::CloseDescriptor(fd, tls ? "" : kTooManyClients);
+    net::CloseDescriptor(fd, tls ? "" : connection::kTooManyClientsReply);
     return false;
   }
   open_clients_.fetch_add(1);
   return true;
+}
+
+// The newest connections are kept, because an administrator may be among them.
+void Acceptor::MakeRoom() {
+  if (open_clients_.load() <= max_clients_.load() + surplus_max_ / 2) return;
+  registry_->CloseDisplaced(registry_->limits().RemoveOldestWaiting(/*keep=*/surplus_max_ / 4));
 }
 
 net::Connection* Acceptor::Connect(net::Loop& loop, const net::Socket& socket) {
@@ -224,18 +246,20 @@ net::Connection* Acceptor::Connect(net::Loop& loop, const net::Socket& socket) {
 void Acceptor::Accept(PortKind kind, int fd) {
   const bool tls = kind == PortKind::kTls || kind == PortKind::kSentinelTls;
   if (!Admit(fd, tls)) return;
+  const bool surplus = open_clients_.load() > max_clients_.load();
   const bool from_proxy = proxies_.ContainsPeerOf(fd);
-  if (!tls && !from_proxy) return Place(kind, {fd});
+  if (!tls && !from_proxy) return Place(kind, {fd}, surplus);
   const std::shared_ptr<const tls::Setup> setup = tls_->current();
-  handshaker_.Begin(
+  net::Handshaker& handshaker = surplus ? surplus_handshaker_ : handshaker_;
+  handshaker.Begin(
       {.fd = fd,
        .context = setup->context,
        .auth = setup->policy.auth_clients,
        .timeout_ms = setup->policy.handshake_timeout_ms,
        .from_proxy = from_proxy,
        .tls = tls},
-      [this, kind, peer = net::PeerEndpoint(fd).text](const Result<net::Socket>& socket) {
-        if (socket.ok()) return Place(kind, *socket);
+      [this, kind, surplus, peer = net::PeerEndpoint(fd).text](const Result<net::Socket>& socket) {
+        if (socket.ok()) return Place(kind, *socket, surplus);
         OnHandshakeFailed(peer, socket.status());
       });
 }
@@ -248,10 +272,10 @@ void Acceptor::OnHandshakeFailed(const std::string& peer, const Status& reason) 
   KIWI_LOG(kWarn, "refused a client from={} reason=\"{}\" total={}", peer, reason.message(), total);
 }
 
-void Acceptor::Place(PortKind kind, const net::Socket& socket) {
+void Acceptor::Place(PortKind kind, const net::Socket& socket, bool surplus) {
   if (kind == PortKind::kPlain || kind == PortKind::kTls) {
-    services_.loops->Place(socket.fd,
-                           [this, socket](net::Loop& loop, int) { Adopt(loop, socket); });
+    services_.loops->Place(
+        socket.fd, [this, socket, surplus](net::Loop& loop, int) { Adopt(loop, socket, surplus); });
     return;
   }
   net::Loop& first = services_.loops->first();
@@ -261,23 +285,32 @@ void Acceptor::Place(PortKind kind, const net::Socket& socket) {
 
 // Protected mode does not apply here, as in Redis Sentinel: the port gives no access to data.
 void Acceptor::AdoptSentinel(net::Loop& loop, const net::Socket& socket) {
-  if (net::Connection* const connection = Connect(loop, socket)) {
-    sentinel_->Serve(connection, [this] { open_clients_.fetch_sub(1); });
-  }
+  net::Connection* const connection = Connect(loop, socket);
+  if (connection == nullptr) return;
+  if (!registry_->limits().AddSentinelClient())
+    return Refuse(*connection, connection::kTooManyClientsReply);
+  sentinel_->Serve(connection, [this] {
+    registry_->limits().RemoveSentinelClient();
+    open_clients_.fetch_sub(1);
+  });
+  MakeRoom();
 }
 
-void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
+void Acceptor::Refuse(net::Connection& connection, std::string_view reply) {
+  open_clients_.fetch_sub(1);
+  services_.stats->Local().Add(request::Counter::kConnectionsRejected);
+  connection.Write(reply);
+  connection.CloseAfterFlush();
+}
+
+void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket, bool surplus) {
   net::Connection* const connection = Connect(loop, socket);
   if (connection == nullptr) return;
   const ProtectedMode mode = protected_mode_.load();
   if (mode != ProtectedMode::kNo && services_.users->Default()->rules.nopass &&
       !connection->peer_is_loopback() && !connection->is_unix() &&
       (mode == ProtectedMode::kYes || !IsPrivatePeer(connection->peer_address()))) {
-    open_clients_.fetch_sub(1);
-    services_.stats->Local().Add(request::Counter::kConnectionsRejected);
-    connection->Write(mode == ProtectedMode::kYes ? kProtectedMode : kPrivateMode);
-    connection->CloseAfterFlush();
-    return;
+    return Refuse(*connection, mode == ProtectedMode::kYes ? kProtectedMode : kPrivateMode);
   }
   services_.stats->Local().Add(request::Counter::kConnectionsReceived);
   std::vector<std::string> users;
@@ -289,11 +322,13 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
                                 .tls = connection->uses_tls(),
                                 .created_ms = clock_->MonotonicNs() / 1'000'000,
                                 .source = connection->peer_source(),
-                                .certificate_users = std::move(users)},
+                                .certificate_users = std::move(users),
+                                .surplus = surplus},
                                [this](uint64_t id) { KillSession(id); });
   // The session owns itself and registers with its loop.
   // NOLINTNEXTLINE(bugprone-unused-return-value)
   (void)std::make_unique<request::Session>(&services_, connection, std::move(record)).release();
+  MakeRoom();
 }
 
 // Asks every loop to close the session, because sessions move between loops and it could be on any
@@ -314,6 +349,9 @@ void Acceptor::OnSessionClosed(const request::SessionState& session, const Statu
 }
 
 void Acceptor::SetOptions(const AcceptorOptions& options) {
+  const size_t reserved = ReservedClients(options);
+  registry_->limits().SetLimits(options.max_clients, reserved);
+  has_reserve_ = reserved != 0;
   max_clients_ = options.max_clients;
   protected_mode_ = options.protected_mode;
   tcp_keepalive_s_ = options.keepalive_s;
@@ -340,6 +378,11 @@ config::Rows AcceptorRows(AcceptorOptions& o) {
       Int("network.maxclients", &o.max_clients, "10000", 1, kUint32Max, kRedis | kMutable,
           "Maximum number of connected clients. Further connections get an error and are closed. "
           "Reduced at startup if 'ulimit -n' is too low."),
+      Int("network.maxclients-reserved", &o.reserved_clients, "-1", -1, kUint32Max,
+          kRedis | kMutable,
+          "The part of maxclients that is reserved for users who may run CLIENT KILL; -1: a tenth, "
+          "from 4 to 32, or none if maxclients is below 16. One connection always stays "
+          "unreserved."),
       Enum("network.protected-mode", &o.protected_mode, kFromField, "no|yes|private",
            kRedis | kMutable,
            "While no password is set, accept only clients on this machine. private: also those "

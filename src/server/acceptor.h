@@ -8,6 +8,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "backup/backup.h"
@@ -43,12 +44,16 @@ struct AcceptorOptions {
   net::ListenerOptions listener;
   net::LoopOptions loop = {.spin_us = 10};
   size_t max_clients = 0;
+  int64_t reserved_clients = -1;  // Negative: derived from max_clients.
   ProtectedMode protected_mode = ProtectedMode::kYes;
   int keepalive_s = 0;
   std::vector<std::string> trusted_proxies;
 };
 
 config::Rows AcceptorRows(AcceptorOptions& o);
+
+// Returns how many connections, and so file descriptors, the Acceptor may hold beyond maxclients.
+size_t SurplusConnectionsMax();
 
 // Owns the TCP ports, which may change while the server runs, and the unix socket. Thread-safe.
 class ClientPorts {
@@ -118,22 +123,26 @@ class Acceptor {
 
   size_t max_clients() const { return max_clients_; }
   uint64_t failed_handshakes() const { return failed_handshakes_; }
-  // Applies maxclients, protected-mode and tcp-keepalive, but not the addresses or ports. Call it
-  // before Listen, and whenever the options change.
+  // Applies the limits on clients, protected-mode and tcp-keepalive, but not the addresses or
+  // ports. Call it before Listen, and whenever the options change.
   void SetOptions(const AcceptorOptions& options);
 
  private:
-  // Counts a new client toward maxclients. If the limit is reached, closes `fd` and returns false.
+  // Counts a new connection. If there is no room even for a surplus one, closes `fd` and returns
+  // false.
   bool Admit(int fd, bool tls);
+  // Closes the oldest connection that has not logged in, if the room for surplus ones runs short.
+  void MakeRoom();
   // Creates the socket's connection on `loop`. On failure, returns null and stops counting the
-  // client toward maxclients (see Admit).
+  // connection (see Admit).
   net::Connection* Connect(net::Loop& loop, const net::Socket& socket);
   void Accept(PortKind kind, int fd);
   void OnHandshakeFailed(const std::string& peer, const Status& reason);
-  // Passes the socket to the loop that will serve it.
-  void Place(PortKind kind, const net::Socket& socket);
+  // Passes the socket to the loop that will serve it. See ClientEndpoint::surplus.
+  void Place(PortKind kind, const net::Socket& socket, bool surplus);
   void AdoptSentinel(net::Loop& loop, const net::Socket& socket);
-  void Adopt(net::Loop& loop, const net::Socket& socket);
+  void Adopt(net::Loop& loop, const net::Socket& socket, bool surplus);
+  void Refuse(net::Connection& connection, std::string_view reply);
   void KillSession(uint64_t id);
   void OnSessionClosed(const request::SessionState& session, const Status& reason);
 
@@ -146,14 +155,19 @@ class Acceptor {
   request::SessionServices services_;
   net::TrustedProxies proxies_;  // Constant after Listen.
   std::unique_ptr<ClientPorts> ports_;
-  // The number of clients that count toward maxclients, including those still waiting to be
-  // assigned to a loop or to complete a TLS handshake.
+  // The number of connections, including those still waiting to be assigned to a loop or to
+  // complete a TLS handshake.
   std::atomic<size_t> open_clients_{0};
   std::atomic<ProtectedMode> protected_mode_{ProtectedMode::kYes};
   std::atomic<int> tcp_keepalive_s_{0};
   std::atomic<size_t> max_clients_{0};
+  std::atomic<bool> has_reserve_{false};
+  // An administrator can only be recognized once it has logged in, so a node with a reserve accepts
+  // this many connections beyond maxclients. Half of them are slack for those being closed.
+  const size_t surplus_max_ = SurplusConnectionsMax();
   std::atomic<uint64_t> failed_handshakes_{0};
   net::Handshaker handshaker_{"kiwi-tls", SIZE_MAX};  // Limited only by maxclients.
+  net::Handshaker surplus_handshaker_{"kiwi-tls-full", surplus_max_ / 4};
 };
 
 }  // namespace kiwi::server

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "server/acceptor.h"
 
 namespace kiwi::server {
 namespace {
@@ -72,6 +73,7 @@ int64_t ClientsThatFit(int64_t wanted, int64_t reserved) {
 Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   const int64_t limit = HardLimit();
   int64_t reserved = kOwnFiles + kFilesPerLoop * options->autoscaler.scaler.network.max;
+  reserved += static_cast<int64_t>(SurplusConnectionsMax());
   if (options->metrics.http.port != 0) reserved += 2 * options->metrics.http.connections_max;
   if (!options->tracing.target.url.empty()) reserved += kForTracing;
   if (options->cluster) {
@@ -117,6 +119,7 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   const std::array<std::pair<std::string_view, std::string_view>, 1> lowered = {
       {{"maxclients", value}}};
   if (const auto error = config->Set(lowered)) return {StatusCode::kConfig, error->ToString()};
+  if (!config->IsExplicit("maxclients")) config->MarkDerived("maxclients");
   return {};
 }
 

@@ -138,6 +138,7 @@ std::shared_ptr<ClientRecord> ClientRegistry::Add(ClientEndpoint endpoint, Close
   Stripe& stripe = StripeOf(id);
   MutexLock lock(stripe.mu);
   stripe.entries.emplace(id, Entry{record, std::move(close)});
+  limits_.Add(id);
   count_.fetch_add(1, std::memory_order_relaxed);
   return record;
 }
@@ -149,9 +150,33 @@ void ClientRegistry::Remove(uint64_t id) {
   if (it == stripe.entries.end()) return;
   if (!it->second.record->Has(ClientRecord::kCloseSoon)) {
     count_.fetch_sub(1, std::memory_order_relaxed);
+    limits_.Remove(id);
   }
   stripe.entries.erase(it);
 }
+
+void ClientRegistry::CloseDisplaced(uint64_t id) {
+  if (id == 0) return;
+  Stripe& stripe = StripeOf(id);
+  MutexLock lock(stripe.mu);
+  const auto it = stripe.entries.find(id);
+  if (it == stripe.entries.end() || it->second.record->killed()) return;
+  it->second.record->SetFlag(ClientRecord::kDisplaced, true);
+  Close(id, it->second);
+}
+
+namespace {
+
+// Rules out most clients without describing them, which is costly. Tools name one client after
+// another, and each INFO and ROLE asks for the replicas.
+bool MayMatch(const commands::ClientFilter& filter, uint64_t id, const ClientRecord& record) {
+  return (filter.ids.empty() || std::ranges::binary_search(filter.ids, id)) &&
+         (filter.address.empty() || filter.address == record.endpoint.address) &&
+         (filter.type != commands::ClientType::kReplica || record.Has(ClientRecord::kReplica)) &&
+         !record.killed();
+}
+
+}  // namespace
 
 std::vector<ClientInfo> ClientRegistry::List(const commands::ClientFilter& filter,
                                              int64_t now_ms) const {
@@ -159,11 +184,7 @@ std::vector<ClientInfo> ClientRegistry::List(const commands::ClientFilter& filte
   for (const Stripe& stripe : stripes_) {
     MutexLock lock(stripe.mu);
     for (const auto& [id, entry] : stripe.entries) {
-      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;
-      // Describing a client is costly, and each INFO and ROLE asks for the replicas.
-      if (filter.type == commands::ClientType::kReplica &&
-          !entry.record->Has(ClientRecord::kReplica))
-        continue;
+      if (!MayMatch(filter, id, *entry.record)) continue;
       ClientInfo info = entry.record->Describe(now_ms);
       if (filter.Matches(info)) clients.push_back(std::move(info));
     }
@@ -179,7 +200,7 @@ size_t ClientRegistry::Kill(const commands::ClientFilter& filter, uint64_t self_
   for (Stripe& stripe : stripes_) {
     MutexLock lock(stripe.mu);
     for (auto& [id, entry] : stripe.entries) {
-      if (entry.record->Has(ClientRecord::kCloseSoon)) continue;
+      if (!MayMatch(filter, id, *entry.record)) continue;
       if (!filter.Matches(entry.record->Describe(now_ms))) continue;
       ++count;
       if (id != self_id) Close(id, entry);
@@ -251,6 +272,7 @@ size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
 void ClientRegistry::Close(uint64_t id, Entry& entry) {
   entry.record->SetFlag(ClientRecord::kCloseSoon, true);
   count_.fetch_sub(1, std::memory_order_relaxed);
+  limits_.Remove(id);
   entry.close(id);
 }
 

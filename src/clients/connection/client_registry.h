@@ -21,6 +21,7 @@
 #include "base/mutex.h"
 #include "base/scheduler/priority.h"
 #include "base/unauthenticated.h"
+#include "clients/connection/connection_limits.h"
 #include "commands/core/client_info.h"
 #include "commands/core/pubsub_view.h"
 
@@ -39,6 +40,7 @@ struct ClientEndpoint {
   uint64_t node = 0;  // Set by the registry.
   // The ACL user names in the client's TLS certificate (tls-auth-clients-user).
   std::vector<std::string> certificate_users = {};
+  bool surplus = false;  // The node had maxclients connections when this one arrived.
 };
 
 class ClientRecord {
@@ -71,6 +73,7 @@ class ClientRecord {
     kServed = 1u << 20,  // The client has got a reply while this node was serving.
     // In cluster mode, the client may take this node for its shard's leader.
     kNeedsRedirect = 1u << 21,
+    kDisplaced = 1u << 26,  // The connection is closed to make room for another one.
   };
 
   ClientRecord(uint64_t id, ClientEndpoint endpoint);
@@ -193,6 +196,12 @@ class ClientRegistry {
 
   // Returns the number of clients. As in List, clients that are being closed are omitted.
   size_t count() const { return count_.load(std::memory_order_relaxed); }
+  // Returns the counts by user. The registry adds its clients there, and removes them as soon as
+  // they are being closed.
+  ConnectionLimits& limits() { return limits_; }
+  const ConnectionLimits& limits() const { return limits_; }
+  // Closes a client that limits() has removed, with the error of maxclients. Ignores the id 0.
+  void CloseDisplaced(uint64_t id);
   // Returns the matching clients, sorted by id.
   std::vector<commands::ClientInfo> List(const commands::ClientFilter& filter,
                                          int64_t now_ms) const;
@@ -260,6 +269,7 @@ class ClientRegistry {
   std::atomic<size_t> count_{0};
   std::atomic<bool> any_told_replica_{false};
   std::array<Stripe, kStripes> stripes_;
+  ConnectionLimits limits_;  // Its lock comes after those of the stripes.
 
   Mutex sums_mu_;
   Sums sums_ KIWI_GUARDED_BY(sums_mu_);

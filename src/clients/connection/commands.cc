@@ -62,11 +62,14 @@ class AclHandshake final : public Handshake {
   bool IsAuthenticated() const override { return ctx_.session->authenticated(); }
   void SetName(std::string_view name) override { ctx_.session->SetName(name); }
   bool IsLoading() const override { return ctx_.server->is_loading(); }
+  bool HitClientLimit() const override { return hit_client_limit_; }
 
   bool LogIn(std::string_view name, std::string_view password) override {
     acl::AclUsers& users = *ctx_.server->users;
     acl::AclUserRef user = users.Authenticate(name, password);
     const bool accepted = ctx_.session->ThrottleLogin(name, /*right=*/user != nullptr);
+    hit_client_limit_ = accepted && !ctx_.session->AdmitAs(*user);
+    if (hit_client_limit_) return false;
     Audit(name, accepted);
     if (accepted) {
       ctx_.session->LogIn(std::move(user), password);
@@ -93,6 +96,7 @@ class AclHandshake final : public Handshake {
   }
 
   Context& ctx_;
+  bool hit_client_limit_ = false;
 };
 
 void Auth(Context& ctx) {

@@ -5,6 +5,7 @@
 
 #include "base/build.h"
 #include "base/numbers.h"
+#include "clients/connection/connection_limits.h"
 #include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/client_info.h"
@@ -17,8 +18,9 @@ constexpr std::string_view kWrongPassword =
     "WRONGPASS invalid username-password pair or user is disabled.";
 
 // Clients give up after WRONGPASS, but try again after LOADING.
-std::string_view LoginError(const Handshake& connection) {
-  return connection.IsLoading() ? kLoadingError : kWrongPassword;
+std::string_view LoginError(const Handshake& client) {
+  if (client.HitClientLimit()) return connection::kTooManyClientsError;
+  return client.IsLoading() ? kLoadingError : kWrongPassword;
 }
 
 struct HelloOptions {

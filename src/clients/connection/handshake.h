@@ -20,11 +20,14 @@ class Handshake {
   // Returns true if the default user has a password.
   virtual bool HasPassword() const = 0;
   virtual bool IsAuthenticated() const = 0;
-  // Returns false, and keeps the current login, if the user name or the password is wrong.
+  // Returns false, and keeps the current login, if the user name or the password is wrong, or if
+  // there are too many clients.
   virtual bool LogIn(std::string_view user, std::string_view password) = 0;
   virtual void SetName(std::string_view name) = 0;
   // Returns true while the node is loading, when it may not know the current passwords yet.
   virtual bool IsLoading() const { return false; }
+  // Returns true if LogIn has failed because of a limit on connections.
+  virtual bool HitClientLimit() const { return false; }
 };
 
 void AnswerAuth(Args args, Handshake& connection, resp::ReplyWriter& reply);

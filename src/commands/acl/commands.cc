@@ -66,7 +66,8 @@ void GetUser(Context& ctx) {
   std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
   if (rules.nopass) flags.emplace_back("nopass");
   flags.emplace_back(rules.skips_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
-  ctx.reply.Map(rules.priority ? 8 : 7);
+  ctx.reply.Map(7 + (rules.priority ? 1 : 0) + (rules.max_clients != 0 ? 1 : 0) +
+                (rules.work_limit != 0 ? 1 : 0));
   ctx.reply.Bulk("flags");
   ctx.reply.Set(flags.size());
   for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
@@ -80,18 +81,42 @@ void GetUser(Context& ctx) {
     ctx.reply.Map(4);
     ReplySelector(ctx, *user, i);
   }
-  // Some client libraries read the fields by position, so this one comes last.
-  if (!rules.priority) return;
-  ctx.reply.Bulk("priority");
-  ctx.reply.Bulk(scheduler::PriorityName(*rules.priority));
+  // Some client libraries read the fields by position, so Kiwi's own come last.
+  if (rules.priority) {
+    ctx.reply.Bulk("priority");
+    ctx.reply.Bulk(scheduler::PriorityName(*rules.priority));
+  }
+  if (rules.max_clients != 0) {
+    ctx.reply.Bulk(acl::kMaxClientsRule);
+    ctx.reply.Integer(static_cast<int64_t>(rules.max_clients));
+  }
+  if (rules.work_limit != 0) {
+    ctx.reply.Bulk(acl::kWorkLimitRule);
+    ctx.reply.Integer(rules.work_limit);
+  }
 }
 
-// Returns false, after an error reply, if some member cannot store the priorities of users yet.
-bool CheckPrioritiesAreKnown(Context& ctx) {
+// Returns false, after an error reply, if some member cannot store the rule `name` yet.
+bool CheckRuleIsKnown(Context& ctx, std::string_view name, uint64_t needed_level) {
   const uint64_t level = ctx.server->feature_level();
-  if (level >= keyspace::kLevelOfVersion13) return true;
-  ctx.reply.Error(FeatureLevelError("priority", keyspace::kLevelOfVersion13, level));
+  if (level >= needed_level) return true;
+  ctx.reply.Error(FeatureLevelError(name, needed_level, level));
   return false;
+}
+
+bool CheckRuleIsKnown(Context& ctx, std::string_view rule) {
+  if (acl::IsPriorityRule(rule))
+    return CheckRuleIsKnown(ctx, "priority", keyspace::kLevelOfVersion13);
+  return !acl::IsLimitRule(rule) ||
+         CheckRuleIsKnown(ctx, rule.substr(0, rule.find('=')), keyspace::kLevelOfVersion14);
+}
+
+bool CheckRulesAreKnown(Context& ctx, const acl::AclUserRules& user) {
+  if (user.priority && !CheckRuleIsKnown(ctx, "priority", keyspace::kLevelOfVersion13))
+    return false;
+  return !user.has_limits() ||
+         CheckRuleIsKnown(ctx, user.max_clients != 0 ? acl::kMaxClientsRule : acl::kWorkLimitRule,
+                          keyspace::kLevelOfVersion14);
 }
 
 // Returns false, after an error reply, if the raft port would bypass a password.
@@ -175,7 +200,9 @@ void SetUser(Context& ctx) {
     return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
                            "': " + std::string(acl::AclErrorText(error)));
   }
-  if (std::ranges::any_of(rules, acl::IsPriorityRule) && !CheckPrioritiesAreKnown(ctx)) return;
+  for (const std::string& rule : rules) {
+    if (!CheckRuleIsKnown(ctx, rule)) return;
+  }
   if (name == acl::kDefaultUser && present->rules.on && present->rules.nopass &&
       !(user.on && user.nopass) && !CheckPasswordWouldProtect(ctx))
     return;
@@ -216,8 +243,9 @@ void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
 void Load(Context& ctx) {
   const Result<acl::AclUserTable> loaded = ctx.server->configured_users->ReadFile();
   if (!loaded.ok()) return ReplyFileStatus(ctx, loaded.status());
-  const auto has_priority = [](const auto& user) { return user.second.priority.has_value(); };
-  if (std::ranges::any_of(*loaded, has_priority) && !CheckPrioritiesAreKnown(ctx)) return;
+  for (const auto& [name, rules] : *loaded) {
+    if (!CheckRulesAreKnown(ctx, rules)) return;
+  }
   acl::AclUsers& users = *ctx.server->users;
   const std::vector<acl::AclUserRef> before = users.All();
   ctx.server->configured_users->NoteTableOutdated();

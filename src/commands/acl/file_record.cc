@@ -101,6 +101,8 @@ AclUserRules MergeDefinitions(AclUserRules present, const AclUserRules& before,
   merge(&AclUserRules::skips_sanitize);
   merge(&AclUserRules::selectors);
   merge(&AclUserRules::priority);
+  merge(&AclUserRules::max_clients);
+  merge(&AclUserRules::work_limit);
   return present;
 }
 

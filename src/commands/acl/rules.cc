@@ -11,11 +11,13 @@
 
 #include "base/check.h"
 #include "base/fields.h"
+#include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/spec.h"
+#include "keyspace/settings.h"
 
 namespace kiwi::acl {
 namespace {
@@ -255,11 +257,43 @@ AclError ChangePriority(std::string_view rule, AclUserRules* user) {
   return user->priority ? AclError::kNone : AclError::kSyntax;
 }
 
+bool SetsLimit(std::string_view rule, std::string_view name) {
+  return rule.find('=') == name.size() &&
+         commands::EqualsIgnoreCase(rule.substr(0, name.size()), name);
+}
+
+// Applies a rule for which IsLimitRule is true. The ranges are those of the options.
+AclError ChangeLimit(std::string_view rule, AclUserRules* user) {
+  constexpr int64_t kWorkMin = 1000;
+  const std::string_view text = rule.substr(rule.find('=') + 1);
+  int64_t value = 0;
+  const auto parse = [&](int64_t min, int64_t max) {
+    return commands::EqualsIgnoreCase(text, "none") ||
+           (ParseInt64(text, &value) && value >= min && value <= max);
+  };
+  if (SetsLimit(rule, kMaxClientsRule)) {
+    if (!parse(1, UINT32_MAX)) return AclError::kBadMaxClients;
+    user->max_clients = static_cast<uint64_t>(value);
+  } else {
+    if (!parse(kWorkMin, keyspace::kApplyLimitMax)) return AclError::kBadWorkLimit;
+    user->work_limit = value;
+  }
+  return AclError::kNone;
+}
+
 // --- metadata items ---
 
 constexpr uint8_t kUserFormat = 1;
 
-// Omits the last field, so that a user without a priority has the same item as in version 0.12.
+// These two forms omit the last fields, so that a user who does not need them has the same item as
+// in versions 0.13 and 0.12.
+struct UserWithoutLimits {
+  const AclUserRules& rules;
+  static auto Fields(auto& w) {
+    const AclUserRules& u = w.rules;
+    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors, u.priority);
+  }
+};
 struct UserWithoutPriority {
   const AclUserRules& rules;
   static auto Fields(auto& w) {
@@ -294,6 +328,10 @@ std::string_view AclErrorText(AclError error) {
       return "Allowing first-arg of a subcommand is not supported";
     case AclError::kDatabaseOutOfRange:
       return "The provided database ID is out of range";
+    case AclError::kBadMaxClients:
+      return "The limit must be a number of connections from 1 to 4294967295, or 'none'";
+    case AclError::kBadWorkLimit:
+      return "The limit must be a number of Lua instructions from 1000 to 2^60, or 'none'";
   }
   return "";
 }
@@ -330,6 +368,8 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
     user->selectors.resize(1);
   } else if (context.knows_priorities && IsPriorityRule(rule)) {
     return ChangePriority(rule, user);
+  } else if (context.knows_limits && IsLimitRule(rule)) {
+    return ChangeLimit(rule, user);
   } else if (is("reset")) {
     *user = NewUser(context);
   } else {
@@ -395,7 +435,9 @@ bool AclUserRules::Valid() const {
 }
 
 std::string EncodeUser(const AclUserRules& user) {
-  return Encode(kUserFormat) + (user.priority ? Encode(user) : Encode(UserWithoutPriority{user}));
+  if (user.has_limits()) return Encode(kUserFormat) + Encode(user);
+  return Encode(kUserFormat) +
+         (user.priority ? Encode(UserWithoutLimits{user}) : Encode(UserWithoutPriority{user}));
 }
 
 Status DecodeUser(std::string_view in, AclUserRules* user) {
@@ -459,6 +501,10 @@ std::vector<std::string> CommandRules(const AclSelectorRules& selector) {
 bool IsPriorityRule(std::string_view rule) {
   return commands::EqualsIgnoreCase(rule.substr(0, kPriorityRule.size()), kPriorityRule) ||
          commands::EqualsIgnoreCase(rule, kResetPriorityRule);
+}
+
+bool IsLimitRule(std::string_view rule) {
+  return SetsLimit(rule, kMaxClientsRule) || SetsLimit(rule, kWorkLimitRule);
 }
 
 std::string DatabaseRule(const AclSelectorRules& selector) {

@@ -21,6 +21,10 @@ inline constexpr std::string_view kDefaultUser = "default";
 // commands.
 inline constexpr size_t kUserBytesMax = 16 << 20;
 
+// The rules for limits have the names of the options that they lower, as in "maxclients=100".
+inline constexpr std::string_view kMaxClientsRule = "maxclients";
+inline constexpr std::string_view kWorkLimitRule = "apply-work-limit";
+
 enum KeyAccess : uint8_t { kReadsKeys = 1, kWritesKeys = 2, kReadsAndWritesKeys = 3 };
 
 struct AclKeyPattern {
@@ -56,9 +60,13 @@ struct AclUserRules {
   std::vector<AclSelectorRules> selectors{{}};  // The first is the root selector.
   // The default and the ceiling for the user's requests. Never kCritical.
   std::optional<scheduler::Priority> priority;
+  uint64_t max_clients = 0;  // Connections on each node; 0 for no limit.
+  int64_t work_limit = 0;  // Lowers apply-work-limit for scripts and transactions, unless it is 0.
   static auto Fields(auto& u) {
-    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors, u.priority);
+    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors, u.priority,
+                    u.max_clients, u.work_limit);
   }
+  bool has_limits() const { return max_clients != 0 || work_limit != 0; }
   bool Valid() const;
   bool operator==(const AclUserRules&) const = default;
 };
@@ -73,6 +81,8 @@ enum class AclError : uint8_t {
   kBadHash,
   kArgOfSubcommand,  // The rule restricts a subcommand's first argument, as in +config|get|port.
   kDatabaseOutOfRange,
+  kBadMaxClients,
+  kBadWorkLimit,
 };
 // Returns Redis's text for the error, without a code.
 std::string_view AclErrorText(AclError error);
@@ -85,6 +95,8 @@ struct AclRuleContext {
   bool check_names = true;
   // If false, the rules for priorities are syntax errors, as they are in version 0.12.
   bool knows_priorities = true;
+  // If false, the rules for limits are syntax errors, as they are in version 0.13.
+  bool knows_limits = true;
 };
 
 // Returns the user of a server without ACLs, who may do everything and needs no password.
@@ -127,6 +139,9 @@ std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector);
 std::vector<std::string> CommandRules(const AclSelectorRules& selector);
 // Returns true for "priority=..." and "resetpriority", which need keyspace::kLevelOfVersion13.
 bool IsPriorityRule(std::string_view rule);
+// Returns true for "maxclients=..." and "apply-work-limit=...", which need
+// keyspace::kLevelOfVersion14.
+bool IsLimitRule(std::string_view rule);
 // Returns "alldbs", "resetdbs", or a rule such as "db=0,1".
 std::string DatabaseRule(const AclSelectorRules& selector);
 

@@ -80,6 +80,8 @@ std::string AclUser::Describe(AclForm form) const {
     text += i == 0 ? " " + part : " (" + part + ")";
   }
   if (rules.priority) text += fmt::format(" priority={}", scheduler::PriorityName(*rules.priority));
+  if (rules.max_clients != 0) text += fmt::format(" {}={}", kMaxClientsRule, rules.max_clients);
+  if (rules.work_limit != 0) text += fmt::format(" {}={}", kWorkLimitRule, rules.work_limit);
   return text;
 }
 
@@ -120,6 +122,8 @@ AclUserRef AclUsers::Find(std::string_view name) const {
   if (user.digest != 0) {
     held.selectors = user.rules.selectors;
     held.priority = user.rules.priority;
+    held.max_clients = user.rules.max_clients;
+    held.work_limit = user.rules.work_limit;
   }
   return std::make_shared<AclUser>(name, user.life, std::move(held), user.digest);
 }
@@ -290,10 +294,15 @@ constexpr std::string_view kKnownFiles = "users-known-files";
 constexpr size_t kKnownFilesBytesMax = 16 << 10;
 
 bool HasPriorities(uint64_t level) { return !Follows(level, keyspace::old::kNoUserPriorities); }
+bool HasLimits(uint64_t level) { return !Follows(level, keyspace::old::kNoUserLimits); }
 bool HasFileRecord(uint64_t level) { return level >= keyspace::kLevelOfVersion14; }
 
 std::string ItemAtLevel(AclUserRules rules, uint64_t level) {
   if (!HasPriorities(level)) rules.priority.reset();
+  if (!HasLimits(level)) {
+    rules.max_clients = 0;
+    rules.work_limit = 0;
+  }
   return EncodeUser(rules);
 }
 
@@ -331,7 +340,8 @@ bool UserTableArgs(Args args, ReplyWriter& reply, uint64_t level, AclUserTable* 
 void SetUser(keyspace::Metadata& metadata, Args args, ReplyWriter& reply, uint64_t level) {
   const AclRuleContext context{.all_channels = args[2] == kAllChannelsRule,
                                .check_names = false,
-                               .knows_priorities = HasPriorities(level)};
+                               .knows_priorities = HasPriorities(level),
+                               .knows_limits = HasLimits(level)};
   AclUserRules rules = NewUser(context);
   if (args[1] == kDefaultUser) rules = OpenUser();
   if (const auto item = metadata.Find(UserItemName(args[1])))

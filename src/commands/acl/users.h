@@ -193,7 +193,8 @@ inline constexpr std::string_view kUsersCommandPrefix = "_user";
 
 // Applies an internal user command, such as kSetUserCommand, to `metadata`. Any other command is
 // ignored without a reply. If `level` is below keyspace::kLevelOfVersion13, it acts like version
-// 0.12, which refuses a priority in a rule and drops one in an item.
+// 0.12, which refuses a priority in a rule and drops one in an item. Below
+// keyspace::kLevelOfVersion14, the same holds for limits.
 void ApplyUsersCommand(keyspace::Metadata& metadata, commands::Args args, resp::ReplyWriter& reply,
                        uint64_t level = keyspace::kNewestFeatureLevel);
 

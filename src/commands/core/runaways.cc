@@ -1,6 +1,7 @@
 #include "commands/core/runaways.h"
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <utility>
 
@@ -13,16 +14,30 @@ namespace {
 
 constexpr std::string_view kRunawaysItem = "script-runaways";
 
-}  // namespace
-
-// The metadata item describes only the last entry that had runaways.
-uint64_t CountRunaways(const keyspace::Metadata& metadata, uint64_t log_index) {
+// Returns the runaways by keyspace::UserWorkLimit::user. The metadata item describes only the last
+// entry that had runaways.
+std::map<uint64_t, uint64_t> RunawaysOfEntry(const keyspace::Metadata& metadata,
+                                             uint64_t log_index) {
   const keyspace::Metadata::Text text = metadata.Find(kRunawaysItem);
-  if (text == nullptr) return 0;
+  if (text == nullptr) return {};
   std::string_view in = *text;
   uint64_t index = 0;
-  uint64_t count = 0;
-  return GetFixed(&in, &index) && GetFixed(&in, &count) && index == log_index ? count : 0;
+  if (!GetFixed(&in, &index) || index != log_index) return {};
+  std::map<uint64_t, uint64_t> counts;
+  uint64_t user = 0;
+  for (uint64_t count = 0; GetFixed(&in, &count);) {
+    counts[user] = count;
+    if (!GetFixed(&in, &user)) break;
+  }
+  return counts;
+}
+
+}  // namespace
+
+uint64_t CountRunaways(const keyspace::Metadata& metadata, const keyspace::AccessContext& access) {
+  const std::map<uint64_t, uint64_t> counts = RunawaysOfEntry(metadata, access.log_index);
+  const auto found = counts.find(access.user_limit.user);
+  return found == counts.end() ? 0 : found->second;
 }
 
 bool CountsAllRunaways(const keyspace::AccessContext& access) {
@@ -31,15 +46,21 @@ bool CountsAllRunaways(const keyspace::AccessContext& access) {
 
 void NoteRunaway(keyspace::Metadata& metadata, const keyspace::AccessContext& access) {
   if (Follows(access, keyspace::old::kUncountedRunaways)) return;
+  std::map<uint64_t, uint64_t> counts = RunawaysOfEntry(metadata, access.log_index);
+  counts.try_emplace(0);  // The shared count comes first, and has no user.
+  ++counts[access.user_limit.user];
   std::string text;
   PutFixed(&text, access.log_index);
-  PutFixed(&text, CountRunaways(metadata, access.log_index) + 1);
+  for (const auto& [user, count] : counts) {
+    if (user != 0) PutFixed(&text, user);
+    PutFixed(&text, count);
+  }
   metadata.Set(kRunawaysItem, std::move(text));
 }
 
 bool FollowsRunaways(const keyspace::Metadata& metadata, const keyspace::AccessContext& access,
                      unsigned times) {
-  return CountRunaways(metadata, access.log_index) >= times * kRunawaysMax;
+  return CountRunaways(metadata, access) >= times * kRunawaysMax;
 }
 
 }  // namespace kiwi::commands

@@ -58,6 +58,9 @@ class SessionView {
   // Records a login attempt for rate limiting, which may delay the reply. `right` says whether the
   // password was correct. Returns false if the login must fail.
   virtual bool ThrottleLogin(std::string_view /*name*/, bool right) { return right; }
+  // Counts the connection for `user`, before LogIn. Returns false if a limit on connections forbids
+  // that. The connection is then closed after the reply.
+  virtual bool AdmitAs(const acl::AclUser& /*user*/) { return true; }
   // Switches to `user`. The caller has verified the password.
   virtual void LogIn(std::shared_ptr<const acl::AclUser> user, std::string_view password) = 0;
 

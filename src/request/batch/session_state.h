@@ -210,10 +210,8 @@ class SessionState final : public commands::SessionView {
   }
   // Returns the priority of a request. `command` is null for an unknown command.
   scheduler::Priority PriorityOf(const commands::Command* command) const {
-    return login.LevelOf(
-        chosen_priority_ || command == nullptr
-            ? priority()
-            : services_.settings->DefaultPriority(*command, login.priority_table()));
+    if (chosen_priority_ || command == nullptr) return priority();
+    return login.LevelOf(services_.settings->DefaultPriority(*command, login.priority_table()));
   }
   bool MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
   const TraceId& trace_id() const { return trace_; }  // Null if tracing is off.
@@ -264,10 +262,10 @@ class SessionState final : public commands::SessionView {
     login.ByPassword(std::move(user), password, multi.executing);
   }
   void SetReplyMode(commands::ReplyMode mode) override;
-  // Returns the priority in effect, given the user as of the last Login::Refresh. It is never
-  // Heavy, so that a client can choose it again. Takes no lock.
+  // Returns the priority in effect, given the user as of the last Login::Refresh. Takes no lock.
   scheduler::Priority priority() const override {
-    return services_.settings->ConnectionPriority(chosen_priority_, login.priority_table());
+    return login.LevelOf(
+        services_.settings->ConnectionPriority(chosen_priority_, login.priority_table()));
   }
   void SetPriority(scheduler::Priority priority) override { chosen_priority_ = priority; }
   void SetNoEvict(bool on) override { record->SetFlag(connection::ClientRecord::kNoEvict, on); }

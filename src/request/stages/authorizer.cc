@@ -24,6 +24,14 @@ bool IsSensitive(const Command& command) {
          command.Is(Special::kTracking);
 }
 
+// Connection pools test a new connection with PING, so PING counts as work.
+Login::Purpose PurposeOf(const Command& command) {
+  if (command.Is(commands::kAdmin)) return Login::Purpose::kAdministration;
+  return IsSensitive(command) || command.Is(Special::kPing) || command.Is(Special::kMulti)
+             ? Login::Purpose::kWork
+             : Login::Purpose::kHandshake;
+}
+
 bool MayCarryPassword(const Command& command, Args args) {
   constexpr size_t kHelloAuthArgs = 5;
   return command.Is(Special::kAuth) ||
@@ -151,9 +159,11 @@ std::string Authorizer::CheckLogin(SessionState& session, const Command& command
     session.CloseAfterReply();
     return std::string(engine::kNoAuthError);
   }
-  return session.authenticated() || command.Is(commands::kNoAuth)
-             ? ""
-             : std::string(engine::kNoAuthError);
+  if (command.Is(commands::kNoAuth)) return "";
+  if (!session.authenticated()) return std::string(engine::kNoAuthError);
+  const bool admitted = session.login.place() == Login::Place::kOrdinary ||
+                        session.AdmitOrClose(session.user(), PurposeOf(command));
+  return admitted ? "" : std::string(connection::kTooManyClientsError);
 }
 
 std::string Authorizer::CheckPermissions(SessionState& session, const Command& command, Args args,

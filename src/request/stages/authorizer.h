@@ -65,7 +65,8 @@ class Authorizer {
   bool Permits(const SessionState& session, const commands::Command& command, commands::Args args,
                int db) const;
   // CheckLogin and CheckPermissions return an error message, or an empty string on success. Call
-  // CheckLogin first, because it updates the session's ACL user.
+  // CheckLogin first, because it updates the session's ACL user. It also enforces the limits on
+  // connections (connection_limits.h).
   static std::string CheckLogin(SessionState& session, const commands::Command& command);
   std::string CheckPermissions(SessionState& session, const commands::Command& command,
                                commands::Args args, int db, bool in_multi);

@@ -108,8 +108,9 @@ TEST(AclRules, RepeatedRulesDoNotPileUp) {
 }
 
 TEST(AclRules, EncodingRoundTrips) {
-  const AclUserRules user = UserOf(
-      {"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()", "priority=low"});
+  const AclUserRules user =
+      UserOf({"on", ">a", ">b", "~x", "%R~y", "&c", "+@all", "-get", "(+get ~z*)", "()",
+              "priority=low", "maxclients=7", "apply-work-limit=1000"});
   AclUserRules read;
   const std::string encoded = EncodeUser(user);
   ASSERT_TRUE(DecodeUser(encoded, &read).ok());
@@ -126,6 +127,11 @@ TEST(AclRules, EncodingRoundTrips) {
 TEST(AclRules, UserWithoutPriorityKeepsItsEncoding) {
   using namespace std::string_view_literals;
   EXPECT_EQ(EncodeUser(UserOf({"on"})), "\1\14\1\0\0\0\1\6\0\0\0\0\0\0"sv);
+}
+
+TEST(AclRules, UserWithoutLimitsKeepsItsEncoding) {
+  using namespace std::string_view_literals;
+  EXPECT_EQ(EncodeUser(UserOf({"on", "priority=low"})), "\1\16\1\0\0\0\1\6\0\0\0\0\0\0\1\3"sv);
 }
 
 TEST(AclRules, RulesOfAnOldBackupKeepTheirMeaning) {
@@ -420,7 +426,7 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
 }
 
 // A guard holds the digest of the stored text, so an old entry must store the text that it did.
-TEST(AclLevels, Version12StoresNoPriorityOfAUser) {
+TEST(AclLevels, OldVersionsStoreNoPriorityAndNoLimitsOfAUser) {
   const auto digest_at = [](uint64_t level, const AclUserRules& user) {
     const std::vector<std::string> write = MakeUsersCommand(kFileUsersCommand, {{"job", user}});
     const std::vector<std::string_view> args(write.begin(), write.end());
@@ -435,6 +441,9 @@ TEST(AclLevels, Version12StoresNoPriorityOfAUser) {
   const uint64_t plain = digest_at(keyspace::kLevelOfVersion12, UserOf({"on"}));
   EXPECT_EQ(digest_at(keyspace::kLevelOfVersion12, low), plain);
   EXPECT_NE(digest_at(keyspace::kLevelOfVersion13, low), plain);
+  const AclUserRules limited = UserOf({"on", "maxclients=7", "apply-work-limit=1000"});
+  EXPECT_EQ(digest_at(keyspace::kLevelOfVersion13, limited), plain);
+  EXPECT_NE(digest_at(keyspace::kLevelOfVersion14, limited), plain);
 }
 
 }  // namespace
