@@ -13,6 +13,7 @@
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
 #include "keyspace/mover.h"
+#include "keyspace/spare_blocks.h"
 
 namespace kiwi::keyspace {
 namespace {
@@ -54,6 +55,7 @@ void ReturnPages(const char* bytes, size_t size) {
 // could double the process's memory.
 char* ReallocateBlob(char* block, size_t used, size_t capacity) {
   constexpr size_t kStepBytes = 1 << 20;  // A multiple of all page sizes.
+  if (block == nullptr) return static_cast<char*>(TakeBlock(capacity));
   if (used < kLargeBlockBytes) return static_cast<char*>(std::realloc(block, capacity));
   auto* const moved = static_cast<char*>(Allocate(capacity));
   for (size_t at = 0, step = 0; at < used; at += step) {
@@ -82,7 +84,7 @@ class Blob::Borrowed final : public Blob {
   const std::shared_ptr<const void> owner_;
 };
 
-Blob::~Blob() { std::free(data_); }
+Blob::~Blob() { ReturnBlock(data_, capacity_); }
 
 Blob* Blob::Borrow(int home, SharedBytes shared) { return new Borrowed(home, std::move(shared)); }
 

@@ -10,6 +10,7 @@
 #include "base/thresholds.h"
 #include "keyspace/body.h"
 #include "keyspace/memory.h"
+#include "keyspace/spare_blocks.h"
 #include "keyspace/tier/stub.h"
 #include "keyspace/types/field_expiries.h"
 #include "keyspace/types/type.h"
@@ -77,7 +78,7 @@ Object::Object(const Shape& shape, size_t key_size, size_t value_size)
 
 Object* Object::New(const Shape& shape, std::string_view key, size_t value_size) {
   KIWI_CHECK(key.size() <= UINT32_MAX && value_size <= UINT32_MAX, "object too large");
-  void* memory = Allocate(SizeFor(shape, key.size(), value_size));
+  void* memory = TakeBlock(SizeFor(shape, key.size(), value_size));
   auto* object = new (memory) Object(shape, key.size(), value_size);
   std::memcpy(object->data() + object->KeyOffset(), key.data(), key.size());
   if (key.size() > kUsualKeyMax) new (object->End() - sizeof(KeyMemo)) KeyMemo;
@@ -87,7 +88,7 @@ Object* Object::New(const Shape& shape, std::string_view key, size_t value_size)
 void Object::Free(Object* object) {
   if (object->cold()) [[unlikely]]
     object->ReleaseStub();
-  std::free(object);
+  ReturnBlock(object, object->node_bytes());
 }
 
 bool Object::ReuseAs(const Shape& shape, size_t value_size) {
