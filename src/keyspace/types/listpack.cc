@@ -36,6 +36,16 @@ int64_t ElementNumber(std::string_view element) {
   return SignExtend(value, 8 * (element.size() - 1));
 }
 
+bool TakeLongNumber(std::string_view* in, int64_t* number) {
+  if (in->empty()) return false;
+  const ElementShape shape = ShapeOfElement(*in);
+  const size_t bytes = shape.head + shape.size;
+  if (shape.is_string || bytes > in->size()) return false;
+  *number = ElementNumber({in->data(), bytes});
+  in->remove_prefix(bytes);
+  return true;
+}
+
 void AppendNumber(int64_t value, std::string* out) {
   const auto append = [&](uint8_t head, size_t bytes) {
     out->push_back(static_cast<char>(head));

@@ -77,11 +77,14 @@ inline bool TakeElement(std::string_view* in, std::string_view* element) {
 
 // Returns the value of an integer element.
 int64_t ElementNumber(std::string_view element);
+// The general case of TakeNumber, whose common case must be small enough to be inlined.
+bool TakeLongNumber(std::string_view* in, int64_t* number);
 // Takes the next element, which must be an integer.
 inline bool TakeNumber(std::string_view* in, int64_t* number) {
-  std::string_view element;
-  if (!TakeElement(in, &element) || ShapeOfElement(element).is_string) return false;
-  *number = ElementNumber(element);
+  if (in->empty() || static_cast<uint8_t>(in->front()) >= kElementString6)
+    return TakeLongNumber(in, number);
+  *number = in->front();
+  in->remove_prefix(1);
   return true;
 }
 // Returns the text of a packed element. For an integer, the result points into `scratch`.

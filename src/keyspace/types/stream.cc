@@ -159,25 +159,26 @@ bool Stream::Remove(StreamId id) {
   const StreamId first = (*found)->first();
   LeafReader reader(**found);
   StreamEntry entry;
-  do {
+  size_t live_before = 0;
+  for (;; ++live_before) {
     if (!reader.Next(&entry)) return false;
-  } while (entry.id < id);
+    if (entry.id >= id) break;
+  }
   if (entry.id != id) return false;
   if ((*found)->live() == 1) {
     leaf_bytes_ -= BytesOf(**found);
     leaves_.Erase(first);
   } else {
-    leaves_.Change(first)->Own().Remove(entry);
+    StreamLeaf& leaf = leaves_.Change(first)->Own();
+    // A queue deletes its oldest entries, which later searches should not have to pass.
+    if (live_before == 0) leaf.BeginAt(entry);
+    leaf.Remove(entry);
   }
   --size_;
   max_deleted_id = std::max(max_deleted_id, id);
-  if (id == first_entry_ || id == last_entry_) FindEdges();
+  if (id == first_entry_) first_entry_ = Edge(/*last=*/false);
+  if (id == last_entry_) last_entry_ = Edge(/*last=*/true);
   return true;
-}
-
-void Stream::FindEdges() {
-  first_entry_ = Edge(/*last=*/false);
-  last_entry_ = Edge(/*last=*/true);
 }
 
 bool Stream::Trims(const StreamTrim& trim) const {

@@ -167,7 +167,6 @@ class Stream : public StreamEntries {
  private:
   // Returns true if entries may have been deleted from the middle.
   bool HasGaps() const { return max_deleted_id != StreamId() && max_deleted_id >= first_entry_; }
-  void FindEdges();
   uint64_t TrimLeaf(const StreamTrim& trim);
 
   StreamId first_entry_;

@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "commands/core/blocking.h"
+#include "keyspace/types/stream_value.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {
@@ -45,6 +46,20 @@ TEST_F(StreamTest, RangesAcrossLeaves) {
   EXPECT_EQ(Run("XDEL s 1000"), "1");
   EXPECT_EQ(Run("XLEN s"), "0");
   EXPECT_EQ(Run("EXISTS s"), "1");
+}
+
+TEST_F(StreamTest, DeletionsAtBothEndsKeepTheRestReachable) {
+  Add("s", 1, 250);
+  EXPECT_EQ(Run("XDEL s 3 1 2 250 5"), "5");
+  EXPECT_EQ(Run("XRANGE s - 6"), "[[\"4-0\", [\"f\", \"4\"]], [\"6-0\", [\"f\", \"6\"]]]");
+  for (int i = 4; i <= 124; ++i) {
+    Run("XDEL s " + std::to_string(i) + " " + std::to_string(253 - i));
+    const keyspace::Stream& stream = keyspace::StreamOf(*keyspace::Db(keyspace(), 0, {}).Find("s"));
+    ASSERT_EQ(stream.first_entry().ms, i == 4 ? 6 : i + 1);
+    ASSERT_EQ(stream.last_entry().ms, 252 - i);
+  }
+  EXPECT_EQ(Run("XDEL s 1 124 125 126 127 128"), "4");
+  EXPECT_EQ(Run("XRANGE s - +"), "[]");
 }
 
 TEST_F(StreamTest, ApproximateTrimmingRemovesWholeLeaves) {
