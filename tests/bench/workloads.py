@@ -246,6 +246,11 @@ WORKLOADS = (
         in_cache("SET 64 B", SET, 1_000_000, 64, seconds=5),
         in_cache("SET 64 B", SET, 1_000_000, 64, 16, ratio=1.3, seconds=5)), "cache"),
     Workload("cache-4kb", 3, (in_cache("SET 4 KB", SET, 50_000, 4 * KB),), "cache"),
+    Workload("cache-commands", 2, (
+        fill("", 200_000, 64),
+        in_cache("MSET of 100 keys", ("1 MSET" + " {key} {value}" * 100,), 200_000, 64, seconds=4),
+        Phase("", ("1 PFADD monday {value}", "1 PFADD tuesday {value}"), 1, pipeline=16, requests=200_000),
+        in_cache("PFCOUNT of two keys", ("1 PFCOUNT monday tuesday",), 1, 64, ratio=0, seconds=4)), "cache"),
     Workload("cache-100kb", 3, (
         fill("", 2000, 100 * KB),
         in_cache("GET 100 KB", GET, 2000, 100 * KB, seconds=5),

@@ -57,8 +57,12 @@ constexpr size_t kGroupBytes = 6;
 // Unpacks eight 6-bit registers into one byte each, by shifting apart groups of 24, 12 and then 6
 // bits.
 uint64_t Spread(const char* group) {
+  // A load of six bytes would stall, so take along the bytes before. The header precedes all
+  // groups.
+  constexpr size_t kBytesBefore = sizeof(uint64_t) - kGroupBytes;
   uint64_t word = 0;
-  std::memcpy(&word, group, kGroupBytes);
+  std::memcpy(&word, group - kBytesBefore, sizeof(word));
+  word >>= 8 * kBytesBefore;
   word = (word & 0x0000000000ffffff) | (word & 0x0000ffffff000000) << 8;
   word = (word & 0x00000fff00000fff) | (word & 0x00fff00000fff000) << 4;
   return (word & 0x003f003f003f003f) | (word & 0x0fc00fc00fc00fc0) << 2;
@@ -69,6 +73,23 @@ void Unpack(std::string_view value, HllRegisters* registers) {
   for (size_t i = 0; i < registers->size(); i += kGroupRegisters, group += kGroupBytes) {
     const uint64_t spread = Spread(group);
     std::memcpy(registers->data() + i, &spread, sizeof(spread));
+  }
+}
+
+// Returns the maximum of each of eight pairs of unpacked registers.
+uint64_t MaxOfEach(uint64_t a, uint64_t b) {
+  constexpr uint64_t kTopBits = 0x8080808080808080;
+  const uint64_t a_wins = ((a | kTopBits) - b) & kTopBits;  // No byte borrows from the next.
+  return b ^ ((a ^ b) & (a_wins - (a_wins >> 7)));
+}
+
+void MergeDense(std::string_view value, HllRegisters* registers) {
+  const char* group = value.data() + kHllHeaderBytes;
+  for (size_t i = 0; i < registers->size(); i += kGroupRegisters, group += kGroupBytes) {
+    uint64_t word = 0;
+    std::memcpy(&word, registers->data() + i, sizeof(word));
+    word = MaxOfEach(word, Spread(group));
+    std::memcpy(registers->data() + i, &word, sizeof(word));
   }
 }
 
@@ -233,11 +254,7 @@ int64_t CountHll(const HllRegisters& registers) {
 
 bool MergeHll(std::string_view value, HllRegisters* registers) {
   if (IsDenseHll(value)) {
-    HllRegisters others;
-    Unpack(value, &others);
-    for (size_t i = 0; i < others.size(); ++i) {
-      (*registers)[i] = std::max((*registers)[i], others[i]);
-    }
+    MergeDense(value, registers);
     return true;
   }
   return ForEachRun(value, [&](int first, const Run& run) {

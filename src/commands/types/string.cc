@@ -341,32 +341,36 @@ void Getex(Context& ctx) {
   }
 }
 
-// Looks up the keys in groups whose cache misses overlap. Calls `visit` with each object, or null,
-// until it returns false.
-void ForEachPrefetched(const Context& ctx, Args keys, FunctionRef<bool(const Object*)> visit) {
+// Splits `args` into items of `item_args` arguments, each of which begins with a key, and calls
+// `visit` for each item until it returns false. The keys are prefetched in groups, so that their
+// cache misses overlap, and `db` knows the hash of the item's key.
+bool ForEachPrefetched(const Context& ctx, Args args, size_t item_args,
+                       FunctionRef<bool(keyspace::Db& db, Args item)> visit) {
   std::array<keyspace::HashedKey, keyspace::Prefetch::kKeysMax> hashed;
   keyspace::Prefetch prefetch(ctx.keyspace);
   keyspace::AccessContext access = ctx.db.access();
-  while (!keys.empty()) {
-    const size_t count = std::min(keys.size(), hashed.size());
+  while (args.size() >= item_args) {
+    const size_t count = std::min(args.size() / item_args, hashed.size());
     for (size_t i = 0; i < count; ++i) {
-      hashed[i] = keyspace::HashedKey::Of(keys[i], ctx.keyspace.hash_seed());
+      hashed[i] = keyspace::HashedKey::Of(args[i * item_args], ctx.keyspace.hash_seed());
       prefetch.Add(ctx.db.index(), hashed[i].slot, {.key = hashed[i].hash, .element = 0});
     }
     prefetch.Run();
-    for (size_t i = 0; i < count; ++i) {
+    for (size_t i = 0; i < count; ++i, args = args.subspan(item_args)) {
       access.hashed_key = &hashed[i];
-      if (!visit(keyspace::Db(ctx.keyspace, ctx.db.index(), access).Find(keys[i]))) return;
+      keyspace::Db db(ctx.keyspace, ctx.db.index(), access);
+      if (!visit(db, args.first(item_args))) return false;
     }
-    keys = keys.subspan(count);
   }
+  return true;
 }
 
 void Mget(Context& ctx) {
   ReplyBound bound(ctx);
   CopyBudget budget(ctx);
   ctx.reply.Array(ctx.args.size() - 1);
-  ForEachPrefetched(ctx, ctx.args.subspan(1), [&](const Object* object) {
+  ForEachPrefetched(ctx, ctx.args.subspan(1), 1, [&](keyspace::Db& db, Args key) {
+    const Object* const object = db.Find(key[0]);
     if (object == nullptr || object->type() != Type::kString) {
       ctx.reply.Null();
     } else if (!ReplyString(ctx, *object, budget)) {
@@ -377,9 +381,10 @@ void Mget(Context& ctx) {
 }
 
 void SetPairs(Context& ctx) {
-  for (size_t i = 1; i + 1 < ctx.args.size(); i += 2) {
-    StringSet(ctx.db, ctx.args[i], ctx.args[i + 1], kNoExpiry);
-  }
+  ForEachPrefetched(ctx, ctx.args.subspan(1), 2, [](keyspace::Db& db, Args pair) {
+    StringSet(db, pair[0], pair[1], kNoExpiry);
+    return true;
+  });
 }
 
 void Mset(Context& ctx) {
@@ -390,9 +395,8 @@ void Mset(Context& ctx) {
 
 void Msetnx(Context& ctx) {
   if (ctx.args.size() % 2 == 0) return ReplyArityError(ctx, "msetnx");
-  for (size_t i = 1; i < ctx.args.size(); i += 2) {
-    if (ctx.db.Find(ctx.args[i]) != nullptr) return ctx.reply.Integer(0);
-  }
+  const auto missing = [](keyspace::Db& db, Args pair) { return db.Find(pair[0]) == nullptr; };
+  if (!ForEachPrefetched(ctx, ctx.args.subspan(1), 2, missing)) return ctx.reply.Integer(0);
   SetPairs(ctx);
   ctx.reply.Integer(1);
 }

@@ -1,3 +1,4 @@
+#include <algorithm>
 #include <string>
 #include <vector>
 
@@ -59,6 +60,21 @@ TEST_F(HyperloglogTest, CountsAndMergesUnions) {
   EXPECT_EQ(Run("PFMERGE a b"), "OK");
   EXPECT_EQ(Run("PFCOUNT a"), count);
   EXPECT_EQ(Run("PFSELFTEST"), "OK");
+}
+
+TEST(HllTest, DenseMergeKeepsTheMaximumOfAnyTwoRegisters) {
+  HllRegisters merged;
+  HllRegisters other;
+  HllRegisters expected;
+  for (size_t i = 0; i < merged.size(); ++i) {
+    merged[i] = i % 64;
+    other[i] = (i / 64 + i) % 64;
+    expected[i] = std::max(merged[i], other[i]);
+  }
+  HllWriter dense("", 0);
+  dense.ReplaceByDense(other);
+  ASSERT_TRUE(MergeHll(dense.bytes(), &merged));
+  EXPECT_TRUE(merged == expected);
 }
 
 TEST_F(HyperloglogTest, RefusesOtherValues) {

@@ -160,6 +160,19 @@ TEST_F(StringCommandTest, MsetIsAllOrNothing) {
   EXPECT_EQ(Run("get a"), "\"y\"");
 }
 
+TEST_F(StringCommandTest, MsetCoversKeysBeyondOneGroupOfPrefetches) {
+  std::vector<std::string> args = {"msetnx"};
+  for (int i = 0; i < 50; ++i)
+    args.insert(args.end(), {"k" + std::to_string(i % 35), std::to_string(i)});
+  Run("set k34 old");
+  EXPECT_EQ(RunArgs(args), "0");
+  EXPECT_EQ(Run("dbsize"), "1");
+  args[0] = "mset";
+  EXPECT_EQ(RunArgs(args), "OK");
+  for (int i = 15; i < 50; ++i)
+    EXPECT_EQ(Bulk("get k" + std::to_string(i % 35)), std::to_string(i));
+}
+
 TEST_F(StringCommandTest, MgetThatWouldNotFitInMemoryIsRefused) {
   RunArgs({"set", "big", std::string(32 << 20, 'x')});
   std::vector<std::string> args(40, "big");
