@@ -174,6 +174,19 @@ groups:
           description: "At the limit, the kernel kills the node. The other nodes hold the same data, and may be next."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwimemorypressure'
 
+      # The administrators' reserve is part of maxclients, so other users are refused somewhat before 100 %.
+      - alert: KiwiConnectionsRunningOut
+        expr: max by (job, instance) (kiwi_clients / kiwi_clients_max) > 0.75
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxclients
+            {{- with printf "topk(1, kiwi_user_connections{job=%q, instance=%q} > 0)" $labels.job $labels.instance | query }};
+            the user {{ (first .).Labels.user }} has {{ first . | value }} connections{{ end }}
+          description: "At the limit, the node refuses new clients. kiwi-ctl top shows the connections of each user."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/conditions.md#kiwiconnectionsrunningout'
+
       # A cluster that was never backed up counts from the start of its oldest process.
       - alert: KiwiBackupTooOld
         expr: >

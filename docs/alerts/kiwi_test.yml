@@ -343,6 +343,35 @@ tests:
         exp_samples:
           - {labels: '{alertname="KiwiSharedStateBehind", job="kiwi-3"}', value: 1}
 
+  - name: A user leaks connections, also on a node of 0.13, while a short peak raises nothing
+    interval: 15s
+    input_series:
+      - *monitored
+      - {series: 'kiwi_clients{job="kiwi", instance="a"}', values: '400+50x8 800x4'}
+      - {series: 'kiwi_clients_max{job="kiwi", instance="a"}', values: '1000x13'}
+      - {series: 'kiwi_user_connections{job="kiwi", instance="a", user="shop"}', values: '100x13'}
+      - {series: 'kiwi_user_connections{job="kiwi", instance="a", user="leaky"}', values: '300+50x8 700x4'}
+      - {series: 'kiwi_clients{job="kiwi", instance="b"}', values: '400x7 8500x5'}
+      - {series: 'kiwi_clients_max{job="kiwi", instance="b"}', values: '10000x13'}
+      - {series: 'kiwi_clients{job="kiwi", instance="c"}', values: '100x10 900 900 100'}
+      - {series: 'kiwi_clients_max{job="kiwi", instance="c"}', values: '1000x13'}
+      - {series: 'kiwi_user_connections{job="kiwi", instance="c", user="peak"}', values: '100x10 900 900 100'}
+    alert_rule_test:
+      - {alertname: KiwiConnectionsRunningOut, eval_time: 1m45s}
+      - alertname: KiwiConnectionsRunningOut
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kiwi, instance: a}
+            exp_annotations:
+              summary: "a uses 80% of maxclients; the user leaky has 700 connections"
+              description: &refuses At the limit, the node refuses new clients. kiwi-ctl top shows the connections of each user.
+              runbook_url: docs/guides/conditions.md#kiwiconnectionsrunningout
+          - exp_labels: {severity: warning, job: kiwi, instance: b}
+            exp_annotations:
+              summary: "b uses 85% of maxclients"
+              description: *refuses
+              runbook_url: docs/guides/conditions.md#kiwiconnectionsrunningout
+
   - name: One job scrapes two shards
     interval: 15s
     input_series:

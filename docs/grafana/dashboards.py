@@ -101,6 +101,7 @@ SEVERITY = ('(kiwi_condition{severity="warning"} or 2 * kiwi_condition{severity=
 CONDITIONS = (f'max by (instance, name) ({SEVERITY}) > 0 '
               'or label_replace(max by (instance) (kiwi_condition) == 0, "name", "none", "", "")')
 UNCOMMITTED = 'kiwi_raft_log_last_index - kiwi_raft_commit_index'
+USER_TIME = rate("kiwi_user_seconds_total", "user")[1]
 
 DASHBOARDS = {
     "runtime": ("Kiwi: runtime", {
@@ -115,6 +116,17 @@ DASHBOARDS = {
                   ("{{command}}", f"topk(8, sum by (command) (rate(kiwi_commands_total{WINDOW})))")),
             graph("Error replies", "reqps", rate("kiwi_errors_total", "code")),
             graph("Clients", "short", total("kiwi_clients", "instance")),
+        ],
+        "Users": [
+            graph("Share of the time", "percentunit", ("{{user}}", f"{USER_TIME} / scalar(sum({USER_TIME}))"),
+                  about="Each user's part of the time that all commands take."),
+            graph("Connections by user", "short", total("kiwi_user_connections", "user")),
+            graph("Refusals by user", "reqps", rate("kiwi_user_refusals_total", "user"),
+                  about="Requests and logins that met a limit, a missing permission or an open circuit."),
+            states("Stepped back", {0: ("no", "green"), 1: ("yes", "yellow")}, total("kiwi_user_heavy", "user", "max"),
+                   about="A user that takes more than its share of a saturated node waits behind the others."),
+            graph("Requests by user", "reqps", rate("kiwi_user_requests_total", "user")),
+            graph("Traffic by user", "Bps", rate("kiwi_user_bytes_total", "user direction")),
         ],
         "Thread pools": [
             graph("Threads", "short", total("kiwi_runtime_threads_alive", "instance runtime")),

@@ -9,9 +9,9 @@
 #include <utility>
 
 #include "backup/redis_files.h"
+#include "base/display.h"
 #include "base/log.h"
 #include "base/numbers.h"
-#include "base/split_args.h"
 #include "base/text.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/renames.h"
@@ -78,7 +78,7 @@ class SourceFileLoader {
       std::vector<std::string_view> args(words.begin(), words.end());
       if (EqualsLower(words[0], "multi") ||
           (args.size() == 1 && FindLoggedCommand(args) == nullptr))
-        return CannotAdopt("it is damaged: a transaction has " + QuoteArg(words[0]) +
+        return CannotAdopt("it is damaged: a transaction has " + QuoteText(words[0]) +
                            " and no EXEC");
     }
     return {};
@@ -114,7 +114,7 @@ class SourceFileLoader {
     const std::optional<std::string> converted = ConvertDocument(entry.value);
     rdb::DecodedValue value;
     if (!rdb::DecodeValue(converted ? *converted : entry.value, &value))
-      return CannotAdopt("the value of the key " + QuoteArg(entry.key) + " is malformed");
+      return CannotAdopt("the value of the key " + QuoteText(entry.key) + " is malformed");
     const int64_t at_ms =
         entry.expires_at_ms == 0 ? keyspace::kNoExpiry : std::max<int64_t>(entry.expires_at_ms, 1);
     keyspace::Db db(keyspace_, static_cast<int>(entry.db), access_);
@@ -151,14 +151,14 @@ class SourceFileLoader {
     if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
         command->Is(commands::kInternal | commands::kScript) ||
         !commands::CommandTable::ArityOk(*command, args.size())) {
-      return CannotAdopt("Kiwi cannot replay its command " + QuoteArg(words[0]));
+      return CannotAdopt("Kiwi cannot replay its command " + QuoteText(words[0]));
     }
     std::string text;
     resp::ReplyWriter reply(&text, 2);
     commands::CallHandler(keyspace_, *command,
                           {.args = args, .db = db.index(), .access = db.access()}, reply);
     if (!text.starts_with('-')) return keyspace_.spiller().Relieve();
-    return CannotAdopt(fmt::format("its command {} fails: {}", QuoteArg(words[0]),
+    return CannotAdopt(fmt::format("its command {} fails: {}", QuoteText(words[0]),
                                    text.substr(1, text.size() - 3)));
   }
 

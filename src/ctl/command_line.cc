@@ -155,10 +155,23 @@ bool StartsServerArgs(const Subcommand& top, size_t positionals, const std::stri
          std::cmp_equal(positionals, std::ranges::count_if(top.flags, &Flag::positional));
 }
 
+// Returns the variable of the subcommand's Verbatim argument, or null.
+Words* VerbatimWordsOf(const Subcommand& command) {
+  const auto flag = std::ranges::find_if(command.flags, &Flag::verbatim);
+  return flag != command.flags.end() ? std::get<Words*>(flag->variable) : nullptr;
+}
+
+bool LooksLikeFlag(const CLI::App& root, const std::string& word) {
+  return word.starts_with("--") ||
+         (word.starts_with('-') && FindFlag(root, word.substr(0, 2)) != nullptr);
+}
+
+// Also fills the variable of a Verbatim argument, whose words CLI11 never sees.
 SortedWords SortWords(const Subcommand& program, const CLI::App& root, const Words& words) {
   SortedWords sorted;
   const CLI::App* command = &root;
   const Subcommand* top = nullptr;
+  const Subcommand* innermost = &program;
   size_t positionals = 0;
   bool flags_are_known = true;  // After an unknown flag, a word may be that flag's value.
   for (auto word = words.begin(); word != words.end(); ++word) {
@@ -166,7 +179,14 @@ SortedWords SortWords(const Subcommand& program, const CLI::App& root, const Wor
       sorted.server_args.assign(*word == "--" ? word + 1 : word, words.end());
       break;
     }
-    if (word->starts_with("-")) {
+    Words* const verbatim = VerbatimWordsOf(*innermost);
+    if (verbatim != nullptr && *word == "--") {
+      verbatim->insert(verbatim->end(), word + 1, words.end());
+      break;
+    }
+    if (verbatim != nullptr && !LooksLikeFlag(root, *word)) {
+      verbatim->push_back(*word);
+    } else if (word->starts_with("-")) {
       sorted.rest.push_back(*word);
       flags_are_known &= FindFlag(root, word->substr(0, word->find('='))) != nullptr;
       const CLI::Option* const flag = FindFlag(root, *word);
@@ -175,7 +195,8 @@ SortedWords SortWords(const Subcommand& program, const CLI::App& root, const Wor
     } else if (const CLI::App* const named =
                    positionals == 0 ? FindSubcommand(*command, *word) : nullptr) {
       sorted.names.push_back(*word);
-      if (top == nullptr) top = &*std::ranges::find(program.subcommands, *word, &Subcommand::name);
+      innermost = &*std::ranges::find(innermost->subcommands, *word, &Subcommand::name);
+      if (top == nullptr) top = innermost;
       command = named;
     } else if (*word == "help" && command == &root) {
       sorted.rest.emplace_back("--help");
@@ -202,6 +223,16 @@ std::string DescribeMistake(const CLI::App& root, const CLI::App& command,
   return "unexpected arguments";
 }
 
+// Masks all words after the name of a secret option, because flags may precede its value.
+Words MaskAfterSecretOption(Words words) {
+  const auto name = std::ranges::find_if(words, [](const std::string& word) {
+    const std::optional<size_t> option = config::FindOption(word);
+    return option && config::Options()[*option].Has(config::kSecret);
+  });
+  if (name != words.end()) std::fill(name + 1, words.end(), kMaskedArgument);
+  return words;
+}
+
 int PrintVersion() {
   Print(fmt::format("kiwi-ctl {} build={}\n", kKiwiVersion, BuildId()),
         {{"version", kKiwiVersion}, {"build", BuildId()}});
@@ -219,7 +250,8 @@ int RunCommandLine(const Subcommand& program, const GlobalFlags& flags, std::spa
 
   const Words given(argv.begin(), argv.end());
   const SortedWords sorted = SortWords(program, app, given);
-  OverwriteArguments(argv, MaskPasswords(given));
+  const bool has_options = !sorted.names.empty() && sorted.names.front() == "config";
+  OverwriteArguments(argv, MaskPasswords(has_options ? MaskAfterSecretOption(given) : given));
   OverwriteArguments(argv.last(sorted.server_args.size()),
                      MaskPasswords(config::MaskSecrets(sorted.server_args)));
 

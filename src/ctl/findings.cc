@@ -6,8 +6,12 @@
 #include <algorithm>
 #include <functional>
 #include <nlohmann/json.hpp>
+#include <optional>
+#include <set>
 #include <utility>
 
+#include "base/display.h"
+#include "config/table.h"
 #include "ctl/member.h"
 
 namespace kiwi::ctl {
@@ -48,6 +52,31 @@ bool PassesWritesOn(const Value& status) {
          std::ranges::none_of(ConditionsOf(status), refuses);
 }
 
+// Returns the option's value according to the list in RAFT.STATUS, or nullopt if it is derived.
+std::optional<std::string> ListedValue(const Value& options, size_t option) {
+  for (const Value& entry : options.items) {
+    if (entry["name"].text != config::Options()[option].shown_name()) continue;
+    return entry["derived"].text == "yes" ? std::nullopt : std::optional(entry["value"].text);
+  }
+  return config::DefaultValues()[option].text;
+}
+
+Finding DifferingOption(const config::OptionSpec& row,
+                        const std::map<std::string, std::vector<NodeName>>& nodes_by_value) {
+  std::vector<std::string> parts;
+  parts.reserve(nodes_by_value.size());
+  for (const auto& [value, nodes] : nodes_by_value)
+    parts.push_back(QuoteText(value) + " on " + DescribeNodes(nodes));
+  return {.name = "options-differ",
+          .message = fmt::format("{} is {}", row.shown_name(), fmt::join(parts, "; ")),
+          .remedy = row.Has(config::kMutable)
+                        ? fmt::format("unless you mean that, run kiwi-ctl config set {} VALUE, "
+                                      "and correct the configuration files",
+                                      row.shown_name())
+                        : "unless you mean that, correct the configuration of the nodes, and "
+                          "restart them one at a time"};
+}
+
 }  // namespace
 
 bool IsReachable(const Value& member) {
@@ -68,14 +97,16 @@ std::vector<Finding> ConditionsOf(const Value& status) {
   return found;
 }
 
-std::string Findings::PlaceOf(const std::string& shard, std::vector<std::string> nodes) const {
+std::string Findings::PlaceOf(const std::string& shard,
+                              const std::vector<std::string>& nodes) const {
   if (nodes.empty()) return shard;
-  for (std::string& node : nodes) {
-    if (const auto label = labels_.find({shard, node}); label != labels_.end())
-      node = label->second;
+  std::vector<NodeName> names;
+  names.reserve(nodes.size());
+  for (const std::string& node : nodes) {
+    const auto label = labels_.find({shard, node});
+    names.push_back({label != labels_.end() ? label->second : node, shard});
   }
-  return fmt::format("node{} {}{}{}", nodes.size() == 1 ? "" : "s", fmt::join(nodes, ", "),
-                     shard.empty() ? "" : " of ", shard);
+  return DescribeNodes(names);
 }
 
 void Findings::AddGroup(const std::string& shard, const Value& status,
@@ -88,6 +119,8 @@ void Findings::AddGroup(const std::string& shard, const Value& status,
   const bool any_passes =
       std::ranges::any_of(nodes, [](const auto& node) { return PassesWritesOn(*node.second); });
   for (const auto& [id, own] : nodes) {
+    if ((*own)["options"].list)
+      options_.emplace_back(NodeName{labels_[{shard, id}], shard}, (*own)["options"]);
     // If the leader stops next, the others must already be connected to each other.
     for (const Value& other : (*own)["members"].items) {
       if (!IsReachable(other) || other["ready"].text == "no") {
@@ -124,6 +157,22 @@ void Findings::Add(Finding finding) {
   if (finding.severity == Severity::kUnavailable && outage_.empty())
     outage_ = (finding.shard.empty() ? "" : finding.shard + ": ") + finding.message;
   Merge(std::move(finding));
+}
+
+void Findings::CompareOptions() {
+  std::set<size_t> listed;
+  for (const auto& [node, options] : options_) {
+    for (const Value& entry : options.items) {
+      if (const auto option = config::FindOption(entry["name"].text)) listed.insert(*option);
+    }
+  }
+  for (const size_t option : listed) {
+    std::map<std::string, std::vector<NodeName>> nodes_by_value;
+    for (const auto& [node, options] : options_) {
+      if (const auto value = ListedValue(options, option)) nodes_by_value[*value].push_back(node);
+    }
+    if (nodes_by_value.size() > 1) Add(DifferingOption(config::Options()[option], nodes_by_value));
+  }
 }
 
 void Findings::Merge(Finding finding) {
@@ -176,7 +225,7 @@ std::string Findings::Text(int64_t now_unix_ms) const {
     text += fmt::format("{}: {}{}{}: {}\n  remedy: {}\n", NameOf(finding.severity), finding.name,
                         place.empty() ? "" : " on " + place,
                         finding.since_unix_ms == 0 ? "" : " for " + DescribeAge(age_s),
-                        finding.message, finding.remedy);
+                        EscapeText(finding.message), EscapeText(finding.remedy));
   }
   return text;
 }

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/health/conditions.h"
+#include "ctl/all_nodes.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
@@ -35,6 +36,10 @@ class Findings {
                 const std::map<std::string, client::Value>& members);
   // Adds a finding of kiwi-ctl itself. An unavailable one means that the cluster is down.
   void Add(Finding finding);
+  // Adds a warning for each option that differs between the nodes of all groups, and should not.
+  // Call it once, after the last AddGroup. Nodes that report no options are left out: those of
+  // 0.13, and all if the user may not run CONFIG GET.
+  void CompareOptions();
 
   // Returns "down" if some writes cannot commit, "degraded" if any other condition is worse than a
   // warning, and otherwise "healthy".
@@ -62,11 +67,12 @@ class Findings {
 
   void Merge(Finding finding);
   // Returns text such as "node 2 (kiwi-1) of shard 3", or nothing for the cluster as a whole.
-  std::string PlaceOf(const std::string& shard, std::vector<std::string> nodes) const;
+  std::string PlaceOf(const std::string& shard, const std::vector<std::string>& nodes) const;
 
   std::map<std::pair<std::string, std::string>, std::string> labels_;  // By shard and node id.
   std::vector<Finding> findings_;
   std::vector<Progress> members_;
+  std::vector<std::pair<NodeName, client::Value>> options_;  // From each node's RAFT.STATUS.
   std::string outage_;  // The first reason why the cluster is down.
   std::string unseen_;  // Names a member that another one does not see as ready.
 };

@@ -10,6 +10,7 @@
 #include "ctl/backup.h"
 #include "ctl/command_line.h"
 #include "ctl/completion.h"
+#include "ctl/configure.h"
 #include "ctl/forwarder.h"
 #include "ctl/global_flags.h"
 #include "ctl/import/import.h"
@@ -90,7 +91,8 @@ void AddSubcommands(Subcommand* program) {
   };
   list("Start a cluster", {ClusterSubcommand(), CreateSubcommand(), ImportSubcommand()});
   list("Inspect a cluster", {StatusSubcommand(), TopSubcommand(), TraceSubcommand()});
-  list("Maintain nodes", {OkToStopSubcommand(), TransferSubcommand(), CheckpointSubcommand()});
+  list("Maintain nodes",
+       {ConfigSubcommand(), OkToStopSubcommand(), TransferSubcommand(), CheckpointSubcommand()});
   list("Change the members", {AddSubcommand(), JoinSubcommand(), PromoteSubcommand(),
                               RemoveSubcommand(), ReplaceSubcommand(), AddressSubcommand()});
   list("Manage shards", {ShardSubcommand(), RebalanceSubcommand()});

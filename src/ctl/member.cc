@@ -10,10 +10,8 @@ namespace {
 
 using IdentityKind = ServerIdentity::Kind;
 
-// The identity includes the shard and the cluster, because node ids are unique only within a shard.
 ServerIdentity KiwiIdentityOf(const client::Value& node_id, const client::Value& raft_status) {
-  return {IdentityKind::kKiwiNode, node_id.text + " of shard " + raft_status["shard"].text +
-                                       " of cluster " + raft_status["cluster_id"].text};
+  return KiwiIdentity(node_id.text, raft_status["shard"].text, raft_status["cluster_id"].text);
 }
 
 Command IdentityQuestion(IdentityKind kind) {
@@ -49,6 +47,12 @@ std::string ServerIdentity::ToString() const {
 
 ServerIdentity KiwiIdentity(const client::Value& raft_status) {
   return KiwiIdentityOf(raft_status["node_id"], raft_status);
+}
+
+// The identity includes the shard and the cluster, because node ids are unique only within a shard.
+ServerIdentity KiwiIdentity(const std::string& node_id, const std::string& shard,
+                            const std::string& cluster_id) {
+  return {IdentityKind::kKiwiNode, node_id + " of shard " + shard + " of cluster " + cluster_id};
 }
 
 Member ListedMember(const client::Value& entry, const client::Value& raft_status) {

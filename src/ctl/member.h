@@ -39,6 +39,8 @@ struct Member {
 
 // Returns the identity of the node that sent this reply to RAFT.STATUS.
 ServerIdentity KiwiIdentity(const client::Value& raft_status);
+ServerIdentity KiwiIdentity(const std::string& node_id, const std::string& shard,
+                            const std::string& cluster_id);
 // Converts `entry`, an element of "members" in a RAFT.STATUS reply, to a Member.
 Member ListedMember(const client::Value& entry, const client::Value& raft_status);
 // Returns the members in a reply to RAFT.STATUS, except the node that sent the reply.

@@ -21,9 +21,9 @@
 #include "backup/cluster_archive.h"
 #include "backup/redis_commands.h"
 #include "backup/target.h"
+#include "base/display.h"
 #include "base/glob.h"
 #include "base/hash.h"
-#include "base/split_args.h"
 #include "commands/core/feature_level.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "ctl/import/key_state.h"
@@ -203,7 +203,7 @@ class KeyRestorer {
       if (!options_.to_db || merged_names_.insert(object->key()).second) continue;
       return {StatusCode::kInvalidArgument,
               fmt::format("several databases hold {}, so use --to-prefix instead of --to-db",
-                          QuoteArg(object->key()))};
+                          QuoteText(object->key()))};
     }
     for (std::span<const keyspace::Object* const> rest = objects; !rest.empty();) {
       size_t count = 0;

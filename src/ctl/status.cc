@@ -557,6 +557,7 @@ int Conclude(Result<Survey>& survey, Clock* clock) {
     if (survey.status().code() != StatusCode::kInvalidArgument) Report({{"health", "down"}});
     return ExitCode(survey.status());
   }
+  survey->findings.CompareOptions();
   const Findings& findings = survey->findings;
   survey->fields["health"] = findings.verdict();
   survey->fields["conditions"] = findings.ToJson();

@@ -46,6 +46,9 @@ struct Flag {
   // Converts a value such as 15m or 7d to seconds.
   Flag Duration() const { return With(&Flag::duration, true); }
   Flag ShowDefault() const { return With(&Flag::show_default, true); }
+  // Passes the words to a list of arguments unchanged, even "[a]" and "-::1". The list must be the
+  // subcommand's only argument, and no other rule applies to it.
+  Flag Verbatim() const { return With(&Flag::verbatim, true); }
 
   bool positional() const { return !name.starts_with('-'); }
   // Returns "--yes" for the name "-y,--yes". The flag must not be positional.
@@ -67,6 +70,7 @@ struct Flag {
   bool last_wins = false;
   bool duration = false;
   bool show_default = false;
+  bool verbatim = false;
 
  private:
   template <typename Field, typename T>

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "backup/target.h"
+#include "base/display.h"
 #include "base/runtime/runtime.h"
 #include "ctl/output.h"
 
@@ -19,9 +20,7 @@ namespace {
 
 std::string NameCell(const Json& name) {
   constexpr size_t kWidthMax = 64;
-  if (name.is_null()) return "(hidden)";
-  const auto text = name.get<std::string>();
-  return text.size() <= kWidthMax ? text : text.substr(0, kWidthMax - 3) + "...";
+  return name.is_null() ? "(hidden)" : FitToColumns(EscapeText(name.get<std::string>()), kWidthMax);
 }
 
 std::string KeyCell(const Json& row) {
@@ -37,6 +36,19 @@ TableRow CallCells(std::string name, const Json& row) {
           SizeCell(row.at("bytes_per_second"))};
 }
 
+TableRow UserCells(const Json& row) {
+  const auto figure = [&row](const char* name) { return row.at(name).get<double>(); };
+  const int nodes = row.at("heavy_nodes").get<int>();
+  return {NameCell(row.at("name")),
+          fmt::format("{:.0f} %", figure("share_percent")),
+          fmt::format("{:.1f} %", figure("cpu_percent")),
+          fmt::format("{:.0f}", figure("calls_per_second")),
+          row.at("connections").dump(),
+          fmt::format("{:.0f}", figure("refusals_per_second")),
+          row.at("refused").dump(),
+          nodes == 0 ? "no" : fmt::format("on {} node{}", nodes, nodes == 1 ? "" : "s")};
+}
+
 std::string DescribeTop(const Json& report, size_t rows_max) {
   const Json& memory = report.at("memory");
   std::string text = fmt::format(
@@ -46,13 +58,19 @@ std::string DescribeTop(const Json& report, size_t rows_max) {
       report.at("calls").at("calls_per_second").get<double>());
   if (const auto missing = report.at("missing").get<std::vector<std::string>>(); !missing.empty())
     text += fmt::format("no figures from {}\n", fmt::join(missing, ", "));
-  const auto add = [&](const char* list, TableRow heading, auto cells) {
+  const auto add = [&](const std::string& list, TableRow heading, auto cells) {
     std::vector<TableRow> rows = {std::move(heading)};
-    for (const Json& row : report.at(list)) {
-      if (rows.size() <= rows_max) rows.push_back(cells(row));
+    // Even a small terminal shows who takes the time, and who takes the connections.
+    const size_t shown = list == "users" ? std::max<size_t>(rows_max, 2) : rows_max;
+    for (const Json& row : report.value(list, Json::array())) {  // 0.13 lists no users.
+      if (rows.size() <= shown) rows.push_back(cells(row));
     }
     if (rows.size() > 1) text += "\n" + Table(rows);
   };
+  add("users",
+      {"user", "share", "of a core", "calls/s", "connections", "refused/s", "refused",
+       "stepped back"},
+      UserCells);
   add("prefixes", {"prefix", "keys", "size", "never expires"}, [](const Json& row) {
     return TableRow{KeyCell(row), row.at("keys").dump(), SizeCell(row.at("bytes")),
                     SizeCell(row.at("persistent_bytes"))};
@@ -68,21 +86,25 @@ std::string DescribeTop(const Json& report, size_t rows_max) {
   add("hot_keys", heading("hot key"), [](const Json& row) { return CallCells(KeyCell(row), row); });
   add("commands", heading("command"), by_name);
   add("clients", heading("client"), by_name);
-  add("slow", {"slow command", "took", "on", "at", "client"}, [](const Json& row) {
-    return TableRow{
-        NameCell(row.at("command")), fmt::format("{} ms", row.at("us").get<int64_t>() / 1000),
-        row.at("node").get<std::string>(),
-        backup::FormatUtc(row.at("unix_s").get<int64_t>() * 1000), NameCell(row.at("client"))};
+  add("slow", {"slow command", "took", "on", "at", "user", "client"}, [](const Json& row) {
+    return TableRow{NameCell(row.at("command")),
+                    fmt::format("{} ms", row.at("us").get<int64_t>() / 1000),
+                    row.at("node").get<std::string>(),
+                    backup::FormatUtc(row.at("unix_s").get<int64_t>() * 1000),
+                    NameCell(row.value("user", Json(""))),
+                    NameCell(row.at("client"))};
   });
   return text;
 }
 
-// Returns the number of rows with which all six tables fit on the terminal.
-size_t RowsThatFit() {
-  constexpr int kTables = 6;
+// Shortens the tables until they fit on the terminal.
+std::string DescribeTopOnScreen(const Json& report) {
   winsize size{};
   ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
-  return static_cast<size_t>(std::max(2, (size.ws_row - 3) / kTables - 2));
+  for (size_t rows = 10;; --rows) {
+    std::string text = DescribeTop(report, rows);
+    if (rows == 1 || std::ranges::count(text, '\n') + 1 < size.ws_row) return text;
+  }
 }
 
 // A member or a shard that stays silent for some seconds is not waited for.
@@ -107,7 +129,7 @@ Status ShowTop(const ClusterClientOptions& options, Clock* clock) try {
     node->SetTimeout(options.timeout_ms);
     const Json report = Json::parse(reply->text);
     if (live) {
-      PrintLine("\x1b[H\x1b[2J" + DescribeTop(report, RowsThatFit()));
+      PrintLine("\x1b[H\x1b[2J" + DescribeTopOnScreen(report));
     } else if (IsComplete(report) || deadline.expired()) {
       Print(DescribeTop(report, SIZE_MAX), report);
       return {};
@@ -120,7 +142,8 @@ Status ShowTop(const ClusterClientOptions& options, Clock* clock) try {
 Subcommand TopSubcommand() {
   return {
       .name = "top",
-      .description = "Show which keys, commands and clients take the cluster's memory and time",
+      .description =
+          "Show which users, keys, commands and clients take the cluster's memory and time",
       .footer = "On a terminal, it runs until Ctrl-C. Otherwise it prints one complete report.",
       .run =
           [](const Globals& globals) { return ExitCode(ShowTop(globals.cluster, &SystemClock())); },

@@ -29,12 +29,14 @@ void CommandLog::SetMaxLength(size_t entries) {
 }
 
 void CommandLog::Record(std::span<const std::string_view> args, int64_t amount, int64_t unix_s,
-                        std::string_view client_address, std::string_view client_name) {
+                        std::string_view client_address, std::string_view client_name,
+                        std::string_view user) {
   CommandLogEntry entry;
   entry.unix_s = unix_s;
   entry.amount = amount;
   entry.client_address = client_address;
   entry.client_name = client_name;
+  entry.user = user;
   const bool cut = args.size() > kArgsMax;
   const size_t kept = cut ? kArgsMax - 1 : args.size();
   entry.args.reserve(kept + 1);
@@ -87,8 +89,8 @@ void SlowCallRecorder::SetThresholds(const Thresholds& thresholds) {
 }
 
 void SlowCallRecorder::Record(const commands::Command& command,
-                              const request::SessionState* session, commands::Args args,
-                              const request::CallSize& size) {
+                              const request::SessionState* session, std::string_view user,
+                              commands::Args args, const request::CallSize& size) {
   const int64_t unix_s = clock_->WallMs() / 1000;
   if (latency_->Wants(size.elapsed_ns)) {
     latency_->Record(command.Is(commands::kFast) ? "fast-command" : "command", size.elapsed_ns,
@@ -99,7 +101,7 @@ void SlowCallRecorder::Record(const commands::Command& command,
     commands::ClientInfo client;
     if (session != nullptr) client = session->Describe();
     logs_[kind].Record(commands::RedactedArgs(command, args), amount, unix_s, client.address,
-                       client.name);
+                       client.name, user);
   };
   record(CommandLogKind::kSlow, size.elapsed_ns / 1000);
   if (session == nullptr) return;
@@ -120,11 +122,11 @@ using monitoring::kCommandLogKinds;
 
 constexpr int64_t kDefaultCount = 10;
 
-void ReplyEntries(Context& ctx, CommandLogKind kind, size_t count) {
+void ReplyEntries(Context& ctx, CommandLogKind kind, size_t count, bool with_users) {
   const auto entries = ctx.server->monitoring->command_logs[kind].Newest(count);
   ctx.reply.Array(entries.size());
   for (const CommandLogEntry& entry : entries) {
-    ctx.reply.Array(6);
+    ctx.reply.Array(with_users ? 7 : 6);
     ctx.reply.Integer(entry.id);
     ctx.reply.Integer(entry.unix_s);
     ctx.reply.Integer(entry.amount);
@@ -132,6 +134,7 @@ void ReplyEntries(Context& ctx, CommandLogKind kind, size_t count) {
     for (const std::string& arg : entry.args) ctx.reply.Bulk(arg);
     ctx.reply.Bulk(entry.client_address);
     ctx.reply.Bulk(entry.client_name);
+    if (with_users) ctx.reply.Bulk(entry.user);
   }
 }
 
@@ -149,7 +152,7 @@ bool LogKindArg(Context& ctx, CommandLogKind* kind) {
   return false;
 }
 
-void CommandLogGet(Context& ctx) {
+void ReplyLog(Context& ctx, bool with_users) {
   int64_t count = kDefaultCount;
   if (ctx.args.size() > 2 && (!ParseInt64(ctx.args[2], &count) || count < -1)) {
     return ctx.reply.Error("ERR count should be greater than or equal to -1");
@@ -157,11 +160,17 @@ void CommandLogGet(Context& ctx) {
   CommandLogKind kind{};
   if (!LogKindArg(ctx, &kind)) return;
   ReplyEntries(ctx, kind,
-               count < 0 ? std::numeric_limits<size_t>::max() : static_cast<size_t>(count));
+               count < 0 ? std::numeric_limits<size_t>::max() : static_cast<size_t>(count),
+               with_users);
 }
 
+void CommandLogGet(Context& ctx) { ReplyLog(ctx, /*with_users=*/false); }
+
+// The user appears only on request, because client libraries expect entries of six elements.
 void SlowlogGet(Context& ctx) {
-  ctx.args.size() > 3 ? ReplyArityError(ctx, "slowlog|get") : CommandLogGet(ctx);
+  const bool with_users = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "withusers");
+  if (ctx.args.size() > 3 && !with_users) return ReplyArityError(ctx, "slowlog|get");
+  ReplyLog(ctx, with_users);
 }
 
 void CommandLogLen(Context& ctx) {
@@ -186,7 +195,8 @@ constexpr std::string_view kLogSyntax = "(SLOW | LARGE-REQUEST | LARGE-REPLY)";
 
 constexpr CommandSpec kSlowlogSubcommands[] = {
     Spec("get", SlowlogGet, -2, kLogFlags, kNoKeys,
-         {"[count]", "2.2.12", kPerEntry, "Returns the newest entries of the log."},
+         {"[count [WITHUSERS]]", "2.2.12", kPerEntry,
+          "Returns the newest entries of the log, optionally each with its ACL user."},
          {.tips = kGetTips}),
     Help("2.2.12"),
     Spec("len", CommandLogLen, 2, kLogFlags, kNoKeys,

@@ -29,6 +29,7 @@ struct CommandLogEntry {
   std::vector<std::string> args;
   std::string client_address;
   std::string client_name;
+  std::string user;  // Empty for a write of the server itself.
 };
 
 // Thread-safe.
@@ -49,7 +50,7 @@ class CommandLog {
   // Adds an entry. `args` is truncated to kArgsMax arguments of kArgBytesMax bytes each. The caller
   // must have redacted secrets (commands/core/redact.h).
   void Record(std::span<const std::string_view> args, int64_t amount, int64_t unix_s,
-              std::string_view client_address, std::string_view client_name);
+              std::string_view client_address, std::string_view client_name, std::string_view user);
 
   std::vector<CommandLogEntry> Newest(size_t count_max) const;  // Newest first.
   size_t length() const;
@@ -90,7 +91,7 @@ class SlowCallRecorder {
   // Sets the thresholds, and tells the recorder which calls to report.
   void SetThresholds(const Thresholds& thresholds);
   void Record(const commands::Command& command, const request::SessionState* session,
-              commands::Args args, const request::CallSize& size);
+              std::string_view user, commands::Args args, const request::CallSize& size);
 
  private:
   request::CommandRecorder* const recorder_;

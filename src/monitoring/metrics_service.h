@@ -21,6 +21,7 @@
 #include "net/tls/store.h"
 #include "request/batch/dispatcher.h"
 #include "request/batch/stats.h"
+#include "request/batch/user_accounts.h"
 
 namespace kiwi::monitoring {
 
@@ -50,6 +51,7 @@ class MetricsService {
     const request::Backpressure* backpressure;
     const connection::ClientRegistry* clients;
     acl::AclUsers* users;
+    request::UserAccounts* accounts;
     acl::AuditLog* audit;
     const scheduler::PriorityChannel* channel;
     const net::LoopPool* loops;

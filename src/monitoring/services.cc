@@ -14,7 +14,8 @@ Services::Services(const MetricsOptions& options, const MetricsService::Sources&
       stall_watch(&sources.local.node(), &latency, std::move(log_dir),
                   sources.local.cluster != nullptr),
       memory(&sources.local.engine->keyspace()),
-      profiler(sources.local, recorder, peers, &command_logs[CommandLogKind::kSlow]),
+      profiler(sources.local, recorder, peers, &command_logs[CommandLogKind::kSlow],
+               {sources.users, sources.accounts, sources.clients}),
       metrics(options, sources, &registry, &profiler) {}
 
 }  // namespace kiwi::monitoring

@@ -18,12 +18,14 @@
 #include "clients/connection/client_registry.h"
 #include "clients/replicas/feed.h"
 #include "cluster/membership/services.h"
+#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/operator_commands.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
 #include "commands/core/spec.h"
+#include "config/config.h"
 #include "engine/bans.h"
 #include "keyspace/slot_states.h"
 #include "raft/node/node.h"
@@ -117,6 +119,23 @@ void ReplyText(Context& ctx, const ClusterReport& report, const health::Conditio
   ctx.reply.Verbatim(text);
 }
 
+bool MayReadOptions(const Context& ctx) {
+  const std::string_view args[] = {"config", "get", "*"};
+  return ctx.session != nullptr &&
+         !ctx.session->user().permissions.Check(*CommandTable::Get().Find(args), args, 0);
+}
+
+// Lists the options that kiwi-ctl status compares between the nodes.
+void ReplyUniformOptions(Context& ctx) {
+  const auto options = ctx.server->config->ListUniform();
+  ctx.reply.Bulk("options");
+  ctx.reply.Array(options.size());
+  for (const auto& [name, value] : options) {
+    ReplyMap(ctx.reply,
+             {{"name", name}, value ? MapEntry("value", *value) : MapEntry("derived", "yes")});
+  }
+}
+
 void RaftStatus(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
   const bool as_text = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text");
@@ -144,8 +163,10 @@ void RaftStatus(Context& ctx) {
   const Entries figures = EntriesOf(stats.fields(metrics::kInfoRaft));
   entries.insert(entries.begin(), figures.begin(), figures.end());
   if (as_text) return ReplyText(ctx, report, conditions, entries);
-  ctx.reply.Map(entries.size() + 3);
+  const bool shows_options = MayReadOptions(ctx);
+  ctx.reply.Map(entries.size() + (shows_options ? 4 : 3));
   for (const MapEntry& entry : entries) entry.Write(ctx.reply);
+  if (shows_options) ReplyUniformOptions(ctx);
   ctx.reply.Bulk("members");
   ctx.reply.Array(report.members.size());
   for (const MemberReport& member : report.members) ReplyMap(ctx.reply, EntriesOf(member));

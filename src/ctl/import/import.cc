@@ -10,8 +10,8 @@
 
 #include "backup/redis_commands.h"
 #include "backup/redis_files.h"
+#include "base/display.h"
 #include "base/numbers.h"
-#include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/replayer.h"
 #include "ctl/import/report.h"
@@ -101,7 +101,7 @@ class FileImport {
       KIWI_ASSIGN_OR_RETURN(const Value info,
                             target_->pipeline().Ask(0, {"COMMAND", "INFO", name}));
       if (info.items.size() == 1 && !info.items[0].list) {
-        report_->Miss("the command " + QuoteArg(name), "Kiwi does not have it");
+        report_->Miss("the command " + QuoteText(name), "Kiwi does not have it");
       }
     }
     return {};

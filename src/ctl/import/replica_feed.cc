@@ -10,9 +10,9 @@
 #include <utility>
 
 #include "backup/redis_commands.h"
+#include "base/display.h"
 #include "base/hash.h"
 #include "base/numbers.h"
-#include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
@@ -487,8 +487,8 @@ Status ReplicaFeed::ReportLateWrites() {
 
 void ReplicaFeed::ReportWrite(const Command& command) const {
   constexpr size_t kKeyBytesMax = 200;
-  std::string what = QuoteArg(command[0]);
-  if (command.size() > 1) what += " " + QuoteArg(command[1].substr(0, kKeyBytesMax));
+  std::string what = QuoteText(command[0]);
+  if (command.size() > 1) what += " " + QuoteText(command[1].substr(0, kKeyBytesMax));
   context_.report->Miss(what + " on " + server_->address().address.ToString(), kLateWrite);
 }
 

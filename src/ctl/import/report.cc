@@ -2,14 +2,14 @@
 
 #include <nlohmann/json.hpp>
 
-#include "base/split_args.h"
+#include "base/display.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
 
 std::string KeyName(uint64_t db, std::string_view key) {
   constexpr size_t kShownBytes = 1000;
-  return "the key " + QuoteArg(key.substr(0, kShownBytes)) +
+  return "the key " + QuoteText(key.substr(0, kShownBytes)) +
          (key.size() > kShownBytes ? "..." : "") + " in database " + std::to_string(db);
 }
 

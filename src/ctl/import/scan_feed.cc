@@ -16,7 +16,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/split_args.h"
+#include "base/display.h"
 #include "ctl/import/feed.h"
 #include "ctl/output.h"
 #include "keyspace/rdb/format/encoding.h"
@@ -353,7 +353,7 @@ Status ScanFeed::ReportLateWrites() {
   dirty_.ReadAll();
   const std::set<std::string> keys = std::exchange(dirty_.keys(), {});
   for (const std::string& key : keys) {
-    report_->Miss("a write to the key " + QuoteArg(key) + place, kLateWrite);
+    report_->Miss("a write to the key " + QuoteText(key) + place, kLateWrite);
   }
   KIWI_RETURN_IF_ERROR(mark.status());
   if (keys.empty() && HasCountedWrite(*mark))

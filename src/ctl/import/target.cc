@@ -9,9 +9,9 @@
 #include <utility>
 
 #include "backup/redis_commands.h"
+#include "base/display.h"
 #include "base/random.h"
 #include "base/runtime/runtime.h"
-#include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/import/documents.h"
 #include "ctl/import/key_state.h"
@@ -34,8 +34,8 @@ std::string CommandNames(const Pipeline::Request& request) {
   constexpr size_t kShownBytes = 200;
   std::string text;
   for (const Command& command : backup::DecodeCommands(request.bytes)) {
-    text += (text.empty() ? "" : ", ") + QuoteArg(command[0]);
-    if (command.size() > 1) text += " " + QuoteArg(command[1].substr(0, kShownBytes));
+    text += (text.empty() ? "" : ", ") + QuoteText(command[0]);
+    if (command.size() > 1) text += " " + QuoteText(command[1].substr(0, kShownBytes));
   }
   return text + " in database " + std::to_string(request.db);
 }

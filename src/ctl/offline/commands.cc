@@ -21,9 +21,9 @@
 #include "backup/location.h"
 #include "backup/state.h"
 #include "backup/target.h"
+#include "base/display.h"
 #include "base/function_ref.h"
 #include "base/hash.h"
-#include "base/split_args.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "cluster/shards/core/generation.h"
@@ -154,13 +154,13 @@ std::string DescribeCommand(const LoggedCommand& command, bool whole = false, ui
       fmt::format("{}:{}{} term={} time={} user={} db={}{}", command.position.index,
                   command.position.record, shard == 0 ? "" : fmt::format(" shard={}", shard),
                   command.term, backup::FormatUtc(command.unix_ms),
-                  command.user.empty() ? "(server)" : QuoteArg(command.user), command.db,
+                  command.user.empty() ? "(server)" : QuoteText(command.user), command.db,
                   command.in_transaction ? " (exec)" : "");
   const std::vector<std::string_view> args = WithoutSecrets(command.args);
   const size_t count = whole ? args.size() : std::min(args.size(), kShownArgsMax);
   for (const std::string_view arg : std::span(args).first(count)) {
     const std::string_view shown = whole ? arg : arg.substr(0, kShownArgBytesMax);
-    line += " " + QuoteArg(shown);
+    line += " " + QuoteText(shown);
     if (shown.size() < arg.size()) line += fmt::format("...({} bytes)", arg.size());
   }
   if (count < args.size()) line += fmt::format(" ...({} arguments)", args.size() - 1);

@@ -14,12 +14,16 @@ function showTop(report) {
   setTexts({'top-summary': `${count(memory.keys)} keys take ${bytes(memory.bytes)}, of which ` +
     `${bytes(memory.persistent_bytes)} never expire; ${report.scanned_percent} % scanned. ` +
     `${count(report.calls.calls_per_second)} calls per second.` + (missing.length ? ` No figures from ${missing.join(', ')}.` : '')});
+  setRows('top-users', report.users.map(row => [
+    nameOf(row.name), `${row.share_percent.toFixed(0)} %`, ...callCells(row), count(row.connections), count(row.refusals_per_second),
+    count(row.refused), row.heavy_nodes ? badge(`on ${row.heavy_nodes} node${row.heavy_nodes > 1 ? 's' : ''}`, 'warn') : 'no']));
   setRows('top-prefixes', report.prefixes.map(row => [keyOf(row), count(row.keys), bytes(row.bytes), bytes(row.persistent_bytes)]));
   setRows('top-large', report.large_keys.map(row => [keyOf(row), row.type, bytes(row.bytes), row.persistent_bytes ? 'never' : 'yes']));
   setRows('top-hot', report.hot_keys.map(row => [keyOf(row), ...callCells(row)]));
   setRows('top-commands', report.commands.map(row => [row.name, ...callCells(row)]));
   setRows('top-clients', report.clients.map(row => [nameOf(row.name), ...callCells(row)]));
-  setRows('top-slow', report.slow.map(row => [row.command, seconds(row.us / 1e6), row.node, clock(row.unix_s * 1000), nameOf(row.client)]));
+  setRows('top-slow', report.slow.map(row => [row.command, seconds(row.us / 1e6), row.node, clock(row.unix_s * 1000),
+    nameOf(row.user), nameOf(row.client)]));
 }
 
 async function refreshTop() {

@@ -102,7 +102,6 @@ void CallSampler::AddToRates(const request::SessionState& client, const request:
 void CallSampler::Describe(TopReport* report) {
   constexpr uint32_t kFirstRatio = 16;
   constexpr double kSamplesPerSecond = 2000;
-  constexpr double kDecay = 0.8;
   const int64_t now_ns = clock_.MonotonicNs();
   MutexLock lock(mu_);
   if (!rates_) {
@@ -122,9 +121,10 @@ void CallSampler::Describe(TopReport* report) {
 
   rates_ratio_ = 1 + static_cast<uint32_t>(static_cast<double>(report->calls.calls) / kRateSeconds /
                                            kSamplesPerSecond);
-  rates.seconds *= kDecay;
-  rates.total.Scale(kDecay);
-  for (Tally<CallRow>* tally : {&rates.keys, &rates.commands, &rates.clients}) tally->Scale(kDecay);
+  rates.seconds *= kRateDecay;
+  rates.total.Scale(kRateDecay);
+  for (Tally<CallRow>* tally : {&rates.keys, &rates.commands, &rates.clients})
+    tally->Scale(kRateDecay);
 }
 
 void CallSampler::EndRates() {

@@ -75,6 +75,18 @@ void PrefixTree::Prune() {
   }
 }
 
+// Returns the length of the node's edge without the start of an id. Keys may also part ways within
+// a UTF-8 character, whose first bytes then belong to the id.
+size_t PrefixTree::WordEnd(const Node& node) {
+  const auto continues = [](char byte) { return (byte & 0xc0) == 0x80; };
+  const auto lead = std::ranges::find_if_not(node.edge.rbegin(), node.edge.rend(), continues);
+  const bool splits =
+      lead != node.edge.rend() && (*lead & 0xc0) == 0xc0 && !node.children.empty() &&
+      std::ranges::all_of(node.children, [&](const Node& n) { return continues(n.edge[0]); });
+  return splits ? static_cast<size_t>(node.edge.rend() - lead) - 1
+                : node.edge.find_last_not_of(kIdDigits) + 1;
+}
+
 // A prefix ends after punctuation, or where a word that many keys share is followed by their ids.
 bool PrefixTree::EndsPrefix(const Node& node, size_t length) {
   const auto last = static_cast<unsigned char>(node.edge[length - 1]);
@@ -82,8 +94,7 @@ bool PrefixTree::EndsPrefix(const Node& node, size_t length) {
   const auto continues_word = [&node](const Node& child) {
     return child.edge.find_first_of(kIdDigits) != 0 && child.sums.keys() > node.sums.keys() / 4;
   };
-  return length > 1 && node.sums.keys() >= kPrefixKeysMin &&
-         length == node.edge.find_last_not_of(kIdDigits) + 1 &&
+  return length > 1 && node.sums.keys() >= kPrefixKeysMin && length == WordEnd(node) &&
          std::ranges::none_of(node.children, continues_word);
 }
 

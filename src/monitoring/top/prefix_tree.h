@@ -42,6 +42,7 @@ class PrefixTree {
   };
   struct Walk;
 
+  static size_t WordEnd(const Node& node);
   static bool EndsPrefix(const Node& node, size_t length);
   // `name` is the path to the node's parent. Its longest listed prefix has `outer_length` bytes,
   // and takes `outer_bytes`.

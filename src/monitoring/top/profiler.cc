@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/display.h"
 #include "base/log.h"
-#include "base/split_args.h"
 #include "base/text.h"
 #include "cluster/shards/node/store.h"
 #include "engine/engine.h"
@@ -23,8 +23,13 @@ constexpr int64_t kAnswerAgeNsMax = 4 * kSecondNs;
 }  // namespace
 
 Profiler::Profiler(const membership::LocalNode& local, request::CommandRecorder* recorder,
-                   peers::PeerCalls* peers, const CommandLog* slow_log)
-    : local_(local), peers_(*peers), slow_log_(*slow_log), calls_(recorder, local.clock) {
+                   peers::PeerCalls* peers, const CommandLog* slow_log,
+                   const UserRates::Sources& users)
+    : local_(local),
+      peers_(*peers),
+      slow_log_(*slow_log),
+      calls_(recorder, local.clock),
+      users_(users) {
   peers_.Serve(kTopOfNode, [this] { return *Ask(kNode); }, peers_.service());
   peers_.Serve(
       kHotKeys, [this](const HotKeysRequest& request) { return RunHotKeysHere(request); },
@@ -101,6 +106,7 @@ void Profiler::Refresh() {
     latest[kNode] = std::make_shared<const TopReport>(report);
   } else {
     calls_.EndRates();
+    users_.End();
   }
   if (Wanted(kShard)) {
     if (finished_scan_ || scan_) (finished_scan_ ? *finished_scan_ : *scan_).Describe(&report);
@@ -121,10 +127,12 @@ TopReport Profiler::DescribeNode() {
   constexpr int64_t kSlowAgeSMax = 600;
   TopReport report;
   calls_.Describe(&report);
+  users_.Describe(local_.clock->MonotonicNs(), &report);
   for (const CommandLogEntry& entry : slow_log_.Newest(kSlowCallsMax)) {
     if (local_.clock->WallMs() / 1000 - entry.unix_s > kSlowAgeSMax) break;
     report.slow.push_back({entry.unix_s, entry.amount, NameOf(local_.node().id()),
-                           QuoteArg(AsciiLower(entry.args.front())), entry.client_address});
+                           QuoteText(AsciiLower(entry.args.front())), entry.client_address,
+                           entry.user});
   }
   KeepLargest(&report.slow, kShownRowsMax, &SlowRow::us);
   return report;

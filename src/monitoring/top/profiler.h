@@ -18,6 +18,7 @@
 #include "monitoring/top/call_sampler.h"
 #include "monitoring/top/memory_scan.h"
 #include "monitoring/top/report.h"
+#include "monitoring/top/user_rates.h"
 
 namespace kiwi::monitoring {
 
@@ -35,7 +36,7 @@ class Profiler {
   // Create the profiler before the transport starts, and destroy it after that has stopped. The
   // pointers must outlive it.
   Profiler(const membership::LocalNode& local, request::CommandRecorder* recorder,
-           peers::PeerCalls* peers, const CommandLog* slow_log);
+           peers::PeerCalls* peers, const CommandLog* slow_log, const UserRates::Sources& users);
   // Extends the report to all shards. Call this before the transport starts.
   void JoinShards(const shards::LocalShard& shard);
 
@@ -80,6 +81,7 @@ class Profiler {
   CallSampler calls_;
 
   // Only the thread uses these fields.
+  UserRates users_;
   std::optional<MemoryScan> scan_;
   std::optional<MemoryScan> finished_scan_;
   int64_t next_scan_ns_ = 0;

@@ -3,7 +3,8 @@
 #include <cmath>
 #include <nlohmann/json.hpp>
 
-#include "base/split_args.h"
+#include "base/display.h"
+#include "base/metrics/report.h"
 #include "commands/acl/users.h"
 #include "commands/core/command.h"
 
@@ -53,7 +54,23 @@ OrderedJson ListOf(const std::vector<Row>& rows, auto identify) {
 
 // Names come from clients, and end up on terminals.
 OrderedJson NameIf(bool visible, const std::string& name) {
-  return visible ? OrderedJson(QuoteArg(name)) : OrderedJson();
+  return visible ? OrderedJson(QuoteText(name)) : OrderedJson();
+}
+
+OrderedJson ListOfUsers(const TopReport& report, bool named) {
+  OrderedJson list = OrderedJson::array();
+  for (size_t i = 0; i < std::min(report.users.size(), kShownRowsMax); ++i) {
+    const UserRow& row = report.users[i];
+    const double share = metrics::Ratio(row.calls.cpu_ns, report.all_users.calls.cpu_ns);
+    list.push_back({{"name", NameIf(named, row.name)},
+                    {"share_percent", std::round(share * 1000) / 10},
+                    {"connections", row.connections},
+                    {"refusals_per_second", static_cast<double>(row.refusals) / kRateSeconds},
+                    {"refused", row.refused},
+                    {"heavy_nodes", row.heavy_nodes}});
+    list.back().update(FiguresOf(row.calls));
+  }
+  return list;
 }
 
 }  // namespace
@@ -61,7 +78,35 @@ OrderedJson NameIf(bool visible, const std::string& name) {
 void MemoryRow::Scale(double factor) { ScaleFigures(factor, {&keys, &bytes, &persistent_bytes}); }
 void CallRow::Scale(double factor) { ScaleFigures(factor, {&calls, &cpu_ns, &net_bytes}); }
 
+void UserRow::Add(const UserRow& other) {
+  calls.Add(other.calls);
+  refusals += other.refusals;
+  refused += other.refused;
+  connections += other.connections;
+  heavy_nodes += other.heavy_nodes;
+}
+
+void UserRow::ScaleRates(double factor) {
+  calls.Scale(factor);
+  ScaleFigures(factor, {&refusals});
+}
+
+void TopReport::RankUsers() {
+  KeepLargest(&users, kRowsMax, [this](const UserRow& row) {
+    const double share = std::max({metrics::Ratio(row.calls.cpu_ns, all_users.calls.cpu_ns),
+                                   metrics::Ratio(row.connections, all_users.connections),
+                                   metrics::Ratio(row.refusals, all_users.refusals)});
+    return std::tuple(row.heavy_nodes != 0, share, row.refused);
+  });
+}
+
 void TopReport::AddMember(const TopReport& other) {
+  all_users.Add(other.all_users);
+  for (const UserRow& row : other.users) {
+    const auto known = std::ranges::find(users, row.name, &UserRow::name);
+    known != users.end() ? known->Add(row) : users.push_back(row);
+  }
+  RankUsers();
   sampled_s = std::min(sampled_s, other.sampled_s);
   calls.Add(other.calls);
   AddRows(other.hot_keys, &CallRow::calls, &hot_keys);
@@ -91,20 +136,23 @@ std::string TopReport::ToJson(const acl::AclUser* user) const {
     return fields;
   };
   const auto client = [user](const std::string& name) {
-    return user != nullptr ? OrderedJson(name) : OrderedJson();
+    return user != nullptr ? OrderedJson(EscapeText(name)) : OrderedJson();
   };
   OrderedJson slow_calls = OrderedJson::array();
   for (const SlowRow& row : slow) {
-    slow_calls.push_back({{"unix_s", row.unix_s},
-                          {"us", row.us},
-                          {"node", row.node},
-                          {"command", row.command},
-                          {"client", client(row.client)}});
+    slow_calls.push_back(
+        {{"unix_s", row.unix_s},
+         {"us", row.us},
+         {"node", row.node},
+         {"command", row.command},
+         {"client", client(row.client)},
+         {"user", row.user.empty() ? OrderedJson("") : NameIf(user != nullptr, row.user)}});
   }
   const OrderedJson report = {
       {"scanned_percent", scanned_percent},
       {"sampled_seconds", sampled_s},
       {"missing", missing},
+      {"users", ListOfUsers(*this, user != nullptr)},
       {"memory", FiguresOf(memory)},
       {"prefixes",
        ListOf(MostSpecific(prefixes), [&key](const MemoryRow& row) { return key(row, true); })},

@@ -65,6 +65,23 @@ struct CallRow {
   static auto Fields(auto& r) { return std::tie(r.db, r.name, r.calls, r.cpu_ns, r.net_bytes); }
 };
 inline constexpr double kRateSeconds = 1000;
+inline constexpr double kRateDecay = 0.8;  // The weight of a second, compared with the next one.
+
+// An ACL user.
+struct UserRow {
+  std::string name = {};
+  CallRow calls = {};
+  uint64_t refusals = 0;  // Per kRateSeconds.
+  uint64_t refused = 0;   // Since the nodes have started.
+  uint64_t connections = 0;
+  uint32_t heavy_nodes = 0;  // The number of nodes on which the user has stepped back.
+
+  void Add(const UserRow& other);
+  void ScaleRates(double factor);
+  static auto Fields(auto& r) {
+    return std::tie(r.name, r.calls, r.refusals, r.refused, r.connections, r.heavy_nodes);
+  }
+};
 
 // An entry of a node's SLOWLOG, without its arguments.
 struct SlowRow {
@@ -73,8 +90,11 @@ struct SlowRow {
   std::string node;
   std::string command;
   std::string client;
+  std::string user;
 
-  static auto Fields(auto& r) { return std::tie(r.unix_s, r.us, r.node, r.command, r.client); }
+  static auto Fields(auto& r) {
+    return std::tie(r.unix_s, r.us, r.node, r.command, r.client, r.user);
+  }
 };
 
 // Keeps the `count` rows with the largest `field`, largest first.
@@ -157,16 +177,22 @@ struct TopReport {
   std::vector<CallRow> clients;
   std::vector<SlowRow> slow;
 
+  UserRow all_users;
+  std::vector<UserRow> users;
+
+  // Keeps the users that stand out, in that order: those that have stepped back, and then those
+  // with the largest share of the time, of the connections or of the refusals.
+  void RankUsers();
   // Adds the calls of another member of the same shard.
   void AddMember(const TopReport& other);
   void AddShard(const TopReport& other);
   // Returns the report as JSON (docs/guides/operate.md). It names only the keys and prefixes that
-  // `user` may read, and no clients if `user` is null.
+  // `user` may read, and no clients or users if `user` is null.
   std::string ToJson(const acl::AclUser* user) const;
 
   static auto Fields(auto& r) {
     return std::tie(r.scanned_percent, r.sampled_s, r.missing, r.memory, r.prefixes, r.large_keys,
-                    r.calls, r.hot_keys, r.commands, r.clients, r.slow);
+                    r.calls, r.hot_keys, r.commands, r.clients, r.slow, r.all_users, r.users);
   }
 };
 

@@ -97,8 +97,9 @@ class CommandRecorder {
  public:
   class Scope;
   // `session` is null for the write of another node's client.
-  using OnSlow = std::function<void(const commands::Command& command, const SessionState* session,
-                                    commands::Args args, const CallSize& size)>;
+  using OnSlow =
+      std::function<void(const commands::Command& command, const SessionState* session,
+                         std::string_view user, commands::Args args, const CallSize& size)>;
 
   // The collaborators must outlive the recorder. `on_slow` is called for each command whose
   // duration or size reaches a command log threshold.
@@ -110,7 +111,7 @@ class CommandRecorder {
 
   // Reports a write that this node has applied from its log record, if it was slow. `args` are in
   // their logged form.
-  void NoteReplayed(commands::Args args, int64_t elapsed_ns) const;
+  void NoteReplayed(commands::Args args, std::string_view user, int64_t elapsed_ns) const;
 
   // These answer a request with an error, and report it. See the methods of Batch with these names.
   void Reject(Batch& batch, Request& request, std::string_view error);

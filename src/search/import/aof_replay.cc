@@ -7,7 +7,7 @@
 #include <span>
 #include <string_view>
 
-#include "base/split_args.h"
+#include "base/display.h"
 #include "base/status.h"
 #include "base/text.h"
 #include "commands/core/handler_call.h"
@@ -115,7 +115,7 @@ bool ReplayIndexCommand(const std::vector<std::string>& words, keyspace::Db& db,
   if (verb.starts_with("drop") || verb == "aliasdel") losses->erase(words[1]);
   if (!applied.ok()) {
     losses->emplace(words[1], fmt::format("{} {} was not applied to the search indexes: {}",
-                                          words[0], QuoteArg(words[1]), applied.message()));
+                                          words[0], QuoteText(words[1]), applied.message()));
   }
   return true;
 }

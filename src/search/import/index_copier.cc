@@ -4,7 +4,7 @@
 #include <cstddef>
 #include <initializer_list>
 
-#include "base/split_args.h"
+#include "base/display.h"
 #include "base/text.h"
 #include "net/resp/reply_check.h"
 #include "search/language/schema.h"
@@ -63,8 +63,8 @@ Status AppendAttribute(const client::Value& attribute, bool on_json, InfoWords* 
     } else if (IsAmong(keyword, {"IDENTIFIER", "ATTRIBUTE", "TYPE", "ALGORITHM"})) {
       head[keyword] = value;
     } else if (!IsAmong(keyword, {"SIZE", "CAPACITY", "BLOCK_SIZE", "USER_INDEXED_MEMORY"})) {
-      return {StatusCode::kInvalidArgument, "Kiwi lacks the option " + QuoteArg(words[i]) +
-                                                " of the field " + QuoteArg(head["IDENTIFIER"])};
+      return {StatusCode::kInvalidArgument, "Kiwi lacks the option " + QuoteText(words[i]) +
+                                                " of the field " + QuoteText(head["IDENTIFIER"])};
     }
     ++i;
   }
@@ -135,7 +135,7 @@ Status IndexCopier::Read() {
     KIWI_ASSIGN_OR_RETURN(const client::Value info, source_({"FT.INFO", name.text}));
     Result<InfoWords> command = DefinitionOfInfo(info);
     if (!command.ok()) {
-      ReportOnce("the index " + QuoteArg(name.text), command.status().message());
+      ReportOnce("the index " + QuoteText(name.text), command.status().message());
       continue;
     }
     command->insert(command->begin(), {"FT.CREATE", name.text});
@@ -149,7 +149,7 @@ Status IndexCopier::Copy() {
   const auto drop = [this](const std::string& name) -> Status {
     KIWI_ASSIGN_OR_RETURN(const client::Value reply, kiwi_({"FT.DROPINDEX", name}));
     if (reply.error && reply.text != "Unknown index name")
-      ReportOnce("the index " + QuoteArg(name), reply.text);
+      ReportOnce("the index " + QuoteText(name), reply.text);
     return {};
   };
   const Definitions before = std::exchange(copied_, wanted_);
@@ -162,7 +162,7 @@ Status IndexCopier::Copy() {
     // Create an unchanged index too, because a replayed FLUSHALL may have dropped it.
     KIWI_ASSIGN_OR_RETURN(const client::Value reply, kiwi_(create));
     if (reply.error && reply.text != "Index already exists")
-      ReportOnce("the index " + QuoteArg(name), reply.text);
+      ReportOnce("the index " + QuoteText(name), reply.text);
   }
   return {};
 }

@@ -4,6 +4,7 @@ import contextlib
 import json
 import pathlib
 import threading
+import unicodedata
 import uuid
 
 import pytest
@@ -72,6 +73,72 @@ def test_top_sees_the_calls_of_all_members(start_cluster):
     wait_until("top names the missing member", lambda: top(asked)["missing"] == [f"node {busy.id}"], 60)
 
 
+def test_top_names_the_users_of_all_members(start_cluster):
+    cluster = start_cluster(STEADY)
+    leader, (asked, other) = cluster.wait_serving(), cluster.followers()
+    idle = [f"idle{i}" for i in range(12)]
+    with contextlib.ExitStack() as stack:
+        def log_in(node, user):
+            client = stack.enter_context(node.client())
+            ok(client.command("AUTH", user, "pass"))
+            return client
+        for user in "leaky", "slow", "denied", *idle:
+            ok(leader.command("ACL", "SETUSER", user, "on", ">pass", "~*", "+@all", "-@admin"))
+        for user in idle:
+            log_in(leader, user)
+        for node in [leader, other] * 20:
+            log_in(node, "leaky")
+        with log_in(other, "slow") as client:
+            client.command("EVAL", "for i = 1, 10000000 do end return redis.call('SET', KEYS[1], 1)", 1, "key")
+        denied = log_in(other, "denied")
+
+        def refusals_are_counted():
+            assert error_of(denied.command("CONFIG", "GET", "port")).startswith("NOPERM")
+            report = top(asked)
+            return any(row["name"] == "denied" and row["refusals_per_second"] for row in report["users"]) and report
+        report = wait_until("top counts the refusals", refusals_are_counted)
+    users = {row["name"]: row for row in report["users"]}
+    assert len(users) == 10 and {"leaky", "denied"} <= set(names(report["users"][:3]))
+    assert (users["leaky"]["connections"], users["leaky"]["refused"], users["leaky"]["heavy_nodes"]) == (40, 0, 0)
+    assert {(row["node"], row["user"]) for row in report["slow"] if row["command"].startswith("eval")} == {
+        (f"node {node.id}", "slow") for node in cluster.servers}
+
+
+def test_top_shows_each_users_share_of_the_time(node):
+    ok(node.command("ACL", "SETUSER", "busy", "on", ">pass", "+@all"))
+    with repeating(node, ("AUTH", "busy", "pass"), ("EVAL", "for i = 1, 1000000 do end", 0)):
+        def busiest():
+            row = max(top(node)["users"], key=lambda row: row["share_percent"])
+            return row["name"] == "busy" and row["share_percent"] > 50 and row["calls_per_second"] > 0
+        wait_until("the busy user has most of the time", busiest)
+
+
+def test_slowlog_names_the_user_only_on_request(start_node):
+    node = start_node({"slowlog-log-slower-than": 0})
+    ok(node.command("ACL", "SETUSER", "app", "on", ">pass", "~*", "+@all"))
+    with node.client() as client:
+        client.pipeline([("AUTH", "app", "pass"), ("SET", "key", 1)])
+    with node.client() as client:
+        named, plain = client.pipeline([("SLOWLOG", "GET", -1, "WITHUSERS"), ("SLOWLOG", "GET", -1)])
+    entry = next(entry for entry in named if entry[3][0] == b"SET")
+    assert entry[6:] == [b"app"] and entry[:6] in plain
+
+
+def test_top_shows_text_as_text_in_aligned_columns(node, client):
+    ok(client.command("MSET", "größe", "x" * 9000, "用户", "x" * 8000, "a\u202eb\x1b[2J", "x" * 7000))
+    ok(client.command("SET", b"\xff", "x" * 6000))
+    ok(client.command("MSET", *(word for i in range(2000) for word in (f"商品{chr(0x5000 + i % 1000)}{i}", 1))))
+    ok(client.command("ACL", "SETUSER", "büro\x1b", "on", ">pass", "+@all"))
+    ok(client.command("AUTH", "büro\x1b", "pass"))
+    with repeating(node, ("AUTH", "büro\x1b", "pass"), ("EVAL", "for i = 1, 1000000 do end", 0)):
+        text = succeeded(ctl("--timeout", 120, "top", node=node, timeout=150))
+    assert '\n"büro\\x1b" ' in text and "\n商品 " in text and "\x1b" not in text
+    rows = text.partition("\nlarge key")[2].splitlines()[1:5]
+    assert [row.split()[0] for row in rows] == ["größe", "用户", r'"a\xe2\x80\xaeb\x1b[2J"', r'"\xff"']
+    assert len({sum(1 + (unicodedata.east_asian_width(c) == "W") for c in row.partition("string")[0])
+                for row in rows}) == 1
+
+
 def test_prefixes_come_from_the_keys(node, client, chance):
     kinds = {"celery-task-meta-": lambda: uuid.UUID(bytes=chance.randbytes(16)),
              ":1:views.decorators.cache.cache_page.": lambda: chance.randbytes(16).hex() + ".en-us.UTC",
@@ -117,7 +184,8 @@ def test_names_appear_only_for_a_user_who_may_read_them(start_node):
         assert names(json.loads(page(b"viewer:pass")[1])["large_keys"]) == [None, "public:1"]
     assert names(report["prefixes"]) == [None, "public:"] and "secret" not in json.dumps(report)
     assert status == 200 and "mget" in anonymous
-    assert not any(word in anonymous for word in ("public", "127.0", "worker"))
+    assert not any(word in anonymous for word in ("public", "127.0", "worker", "viewer", "default"))
+    assert "viewer" not in get(node.metrics_port, "/page/metrics", TOKEN)[1]
     assert get(node.metrics_port, "/page/top")[0] == 401
     assert page(b"app:pass")[0] == page(b"viewer:wrong")[0] == page(b"default:")[0] == 403
     assert {as_dict(entry)["username"] for entry in node.command("ACL", "LOG")} == {"viewer", "default"}

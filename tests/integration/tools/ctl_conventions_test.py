@@ -32,6 +32,7 @@ ARGUMENTS = {
     "key add": "{dir}/keys", "key retire": "{dir}/keys", "key list": "{dir}/keys", "check": "{dir}/backup",
     "log": "{dir}/archive", "salvage": "{dir}/backup {dir}/salvaged", "import": "{dir}/absent", "completion": "bash",
     "fault inject": "slow-disk 1", "cluster create": "--dir {dir}/local --ports 1,2 --nodes 3",
+    "config get": "maxmemory", "config set": "timeout 0",
 }
 # Words that follow "kiwi-ctl" in a message without being meant as a subcommand.
 PROSE = {"acts", "cannot", "finds", "help", "needs"}

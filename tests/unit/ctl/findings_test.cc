@@ -53,6 +53,22 @@ std::string UnsettledOf(const Findings& findings) {
   return findings.Unsettled(&commits);
 }
 
+TEST(Findings, ComparesOnlyOptionsThatBothNodesHaveChosen) {
+  const Value leader =
+      With(NodeWith("1", ""), "options", {MapOf({"name", "maxclients", "value", "500"})});
+  const auto compare = [&leader](const Value& follower) {
+    Findings findings = JudgePair(leader, follower);
+    findings.CompareOptions();
+    return findings.Text(0);
+  };
+  EXPECT_THAT(compare(With(NodeWith("2", ""), "options", {})),
+              HasSubstr("maxclients is 10000 on node 2; 500 on node 1"));
+  EXPECT_EQ(compare(NodeWith("2", "")), "") << "0.13 lists no options";
+  EXPECT_EQ(compare(With(NodeWith("2", ""), "options",
+                         {MapOf({"name", "maxclients", "derived", "yes"})})),
+            "");
+}
+
 TEST(Findings, OnlyUnavailableLeaderMeansDown) {
   EXPECT_STREQ(JudgePair(NodeWith("1", "warning"), NodeWith("2", "")).verdict(), "healthy");
   EXPECT_STREQ(JudgePair(NodeWith("1", "degraded"), NodeWith("2", "")).verdict(), "degraded");

@@ -16,7 +16,7 @@ constexpr int64_t kMs = 1'000'000;
 constexpr int64_t kNowS = 1'700'000'000;
 
 void Log(CommandLog& log, std::vector<std::string_view> args) {
-  log.Record(args, 20'000, kNowS, "127.0.0.1:1", "me");
+  log.Record(args, 20'000, kNowS, "127.0.0.1:1", "me", "default");
 }
 
 TEST(SlowlogTest, HidesEverySecretOption) {
