@@ -174,7 +174,10 @@ def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
     for swing in range(swings):
         count = (4, 1, 3, 2)[swing % 4]
         # Without inline execution, the clients overfill the workers' queue, and move while they are paused.
-        ok(control.command("CONFIG", "SET", "runtime.inline-execution", "no" if swing % 3 == 1 else "yes"))
+        fills = swing % 3 == 1
+        ok(control.command("CONFIG", "SET", "runtime.inline-execution", "no" if fills else "yes"))
+        if fills:
+            wait_until("the queue is full", lambda: int(runtime(control)["backpressure_waiting_clients"]) > 0, 60, 0.02)
         set_loops(control, count)
         victims_are_killed(node, control, 5)
         listed = control.command("CLIENT", "LIST").decode().splitlines()
