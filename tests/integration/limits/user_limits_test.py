@@ -6,7 +6,7 @@ import pytest
 
 from testing import certificates
 from testing.cluster import STEADY, wait_equal
-from testing.ctl import ctl
+from testing.ctl import ctl, succeeded
 from testing.resp import Client, RespError, as_dict, encode, error_of, info, ok
 from testing.server import ConfiguredServer
 from testing.upgrades import HOLD, RELEASED_LEVEL
@@ -313,3 +313,13 @@ def test_the_limits_hold_on_every_shard(start_shards, connect):
     ok(shards.leader(1).command("ACL", "SETUSER", *APP, "maxclients=1", WORK))
     first, second = (check_limits(shards.leader(index), connect, shards.key_on(index)) for index in range(2))
     assert first == second
+
+
+def test_an_archive_restores_the_rules_and_the_results_under_them(start_node, node, connect, tmp_path):
+    archive = ("archive", tmp_path / "archive", "--once")
+    succeeded(ctl(*archive, node=node))  # The later writes are replayed.
+    ok(node.command("ACL", "SETUSER", *APP, "maxclients=1", WORK))
+    count = check_limits(node, connect, "a")
+    succeeded(ctl(*archive, node=node))
+    clone = start_node({"restore-from": tmp_path / "archive"})
+    assert clone.command("GET", "a") == count == check_limits(clone, connect, "b")
