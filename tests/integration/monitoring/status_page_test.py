@@ -230,9 +230,12 @@ def test_a_browser_shows_history_and_names_keys_only_after_a_login(page, start_n
     assert page.driver.execute_script("return charts.throughput.chart.data.datasets[0].data.length") > 40
     page.driver.execute_script("byId('top-details').open = true")
     page.expect("top-prefixes", r"^hidden\t1k\t")
-    page.expect("top-users", r"^hidden\t\d+ %\t")
+    ok(node.command("ACL", "SETUSER", "app", "on", ">secret"))
+    with node.client() as client:
+        client.pipeline([("AUTH", "app", "secret"), ("GET", "refused")])
+    page.expect("top-users", r"^hidden\t\d+ %\t.*\t1\tno$")
     ok(node.command("ACL", "SETUSER", "ops", "on", ">secret", "~*", "+@all"))
     page.driver.execute_script(
         "byId('top-user').value = 'ops'; byId('top-password').value = 'secret'; byId('top-login').requestSubmit()")
     page.expect("top-prefixes", r"^cart:\t1k\t")
-    page.expect("top-users", r"^default\t\d+ %\t.*\tno$")
+    page.expect("top-users", r"^app\t\d+ %\t.*\t1\tno$")
