@@ -12,8 +12,18 @@
 #include "base/check.h"
 #include "keyspace/memory.h"
 
+// Null unless jemalloc is linked in.
+extern "C" [[gnu::weak]] int mallctl(const char*, void*, size_t*, void*, size_t);
+
 namespace kiwi::keyspace {
 namespace {
+
+// MALLOC_CONF=tcache:false asks that used_memory count no free blocks, so it covers these too.
+bool ThreadCachesAreOff() {
+  bool on = true;
+  size_t size = sizeof(on);
+  return mallctl != nullptr && mallctl("opt.tcache", &on, &size, nullptr, 0) == 0 && !on;
+}
 
 constexpr bool MayBeSpare(size_t class_bytes) {
   return class_bytes >= 16 && class_bytes < kLargeBlockBytes;
@@ -59,7 +69,7 @@ void ResetSpareBlocks(size_t bytes_max) {
   };
   thread_local const FreeAtThreadExit at_exit;
   FreeSpareBlocks();
-  t_spare_lists.room_bytes = bytes_max;
+  t_spare_lists.room_bytes = ThreadCachesAreOff() ? 0 : bytes_max;
 }
 
 void* TakeBlock(size_t bytes) {
