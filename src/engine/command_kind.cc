@@ -7,7 +7,6 @@
 #include "base/hash.h"
 #include "base/thresholds.h"
 #include "commands/scripting/script_call.h"
-#include "engine/bans.h"
 #include "engine/once.h"
 
 namespace kiwi::engine {
@@ -16,9 +15,11 @@ keyspace::StripeSet FirstStripes(const commands::Command& command, commands::Arg
                                  keyspace::StripeSet stripes) {
   if (!stripes.all()) return stripes;
   if (command.Is(commands::kScript)) return commands::NamedStripes(args);
-  const commands::Args inner = commands::InnerArgs(args);
-  if (args[0] != commands::kLoggedOnce || inner[0] != commands::kLoggedScript) return stripes;
-  keyspace::StripeSet first = commands::NamedStripes(inner);
+  constexpr size_t kInner = commands::kLoggedOnceArgs;
+  if (args[0] != commands::kLoggedOnce || args.size() <= kInner ||
+      args[kInner] != commands::kLoggedScript)
+    return stripes;
+  keyspace::StripeSet first = commands::NamedStripes(args.subspan(kInner));
   first.AddKey(args[1]);  // The receipt.
   return first;
 }

@@ -5,7 +5,6 @@
 #include "base/memory_account.h"
 #include "clients/connection/client_registry.h"
 #include "clients/connection/client_settings.h"
-#include "keyspace/growing_lock.h"
 
 namespace kiwi::connection {
 namespace {
@@ -18,7 +17,6 @@ thread_local std::vector<std::shared_ptr<PushQueue>> t_pending;
 }  // namespace
 
 void PushQueue::Add(const PushMessage& message) {
-  keyspace::GrowingLock::NoteMessage();
   MutexLock lock(mu_);
   if (closed_ || overflow_) return;
   bytes_ += message->size() + kOverhead;

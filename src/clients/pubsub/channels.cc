@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "base/hash.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/slot_states.h"
 #include "net/resp/reply_writer.h"
 
@@ -37,6 +38,7 @@ connection::PushMessage EncodeMessage(std::string_view type, std::string_view pa
 
 void SendToAll(const Channel& channel, const connection::PushMessage& message,
                std::optional<bool> tls) {
+  keyspace::GrowingLock::NoteMessage();
   for (const Subscription* subscription : channel.subscribers) {
     if (!tls || *tls == subscription->queue->uses_tls()) subscription->queue->Add(message);
   }

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "clients/connection/push_queue.h"
+#include "keyspace/growing_lock.h"
 
 namespace kiwi::pubsub {
 
@@ -143,6 +144,7 @@ void Tracking::Invalidate(std::string_view key, uint64_t cause_id) {
 }
 
 void Tracking::NotifyReaders(const Readers& readers, std::string_view key, uint64_t cause_id) {
+  keyspace::GrowingLock::NoteMessage();
   ReaderLock lock(mu_);
   for (const uint64_t id : readers) {
     const auto found = clients_.find(id);
