@@ -23,6 +23,14 @@ namespace {
 
 // The parser's span, the batch's view, and the copy of one while its vector grows.
 constexpr size_t kBytesPerArgument = 48;
+// A client must not take the whole account by announcing a value.
+constexpr size_t kAnnouncedBytesMax = 8 << 20;
+
+// Returns what a partial request that needs `bytes` so far claims in the queue. Nothing announces
+// the size of one with many arguments, such as MSET, so a long one is assumed to become large.
+size_t ClaimOf(size_t bytes, size_t args) {
+  return args > 3 && bytes > 2 * kMaxBatchBytes ? std::max(bytes, kAnnouncedBytesMax) : bytes;
+}
 
 // Returns true if a request that needs `bytes` for its input should wait until the `admitted` ones
 // have released their memory. It never waits for transactions, pipelines or unread replies, which
@@ -65,6 +73,7 @@ bool BatchParser::Parse(net::Connection& connection, Requests& requests, const S
     EndWait();
     overdue_ = false;
     if (place_ != nullptr && (skipping_ || !place_->admitted())) place_.reset();
+    if (place_ != nullptr) place_->Resize(2 * requests.bytes_held());
   }
   parsed_bytes_ = requests.bytes_held() + requests.arg_count() * sizeof(std::string_view);
   if (any || !parser_.can_skip() || skipping_) {
@@ -144,8 +153,6 @@ bool BatchParser::ParseInput(net::Connection& connection, Requests& requests,
 // fit twice. In a burst of large requests, the later ones wait in their sockets, which leaves
 // memory for running the earlier ones.
 bool BatchParser::ReservePartial(net::Connection& connection) {
-  // A client must not take the whole account by announcing a value.
-  constexpr size_t kAnnouncedBytesMax = 8 << 20;
   const size_t arrived = connection.input().data().size();
   const size_t overhead = parser_.args_held() * kBytesPerArgument;
   const size_t held = connection.input().size() + overhead;
@@ -157,7 +164,8 @@ bool BatchParser::ReservePartial(net::Connection& connection) {
   const size_t bytes = held - arrived + 2 * expected;
   // Input that was read ahead is in memory already.
   const bool in_socket = connection.input().size() == arrived;
-  if (in_socket && bytes > memory::Account::kSmallBytes && AwaitsTurn(connection, bytes)) {
+  if (in_socket && bytes > memory::Account::kSmallBytes &&
+      AwaitsTurn(connection, ClaimOf(bytes, parser_.args_held()))) {
     if (!waits()) waits_since_ns_ = SystemClock().MonotonicNs();
     memory_.Resize(0);  // Requests that wait must not hold each other up.
     return true;

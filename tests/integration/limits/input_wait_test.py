@@ -104,6 +104,13 @@ def test_large_requests_go_by_priority_and_then_by_arrival(node):
     assert [(client.read(), client.read()) for client in clients] == [(0, place) for place in (1, 5, 3, 4, 2)]
 
 
+def test_requests_with_many_arguments_take_turns(node):
+    cap(node, 64 * MB)
+    request = ("EXISTS", *[bytes(4000)] * 1000)
+    with concurrent.futures.ThreadPoolExecutor(16) as pool:
+        assert list(pool.map(lambda _: node.command(*request), range(16))) == [0] * 16
+
+
 def test_a_request_does_not_wait_for_an_open_transaction(node, client):
     cap(node, 32 * MB)
     value = bytes(MB)
