@@ -132,6 +132,8 @@ namespace {
 constexpr int64_t kBlameDivisor = 4;
 // A healthy log can be slower than a client's timeout. From this duration on, it is not healthy.
 constexpr int64_t kSlowLogNs = 250'000'000;
+// A probe that has stopped waiting keeps its place for at least this long after its start.
+constexpr int64_t kProbeRunNs = 1'000'000'000;
 
 }  // namespace
 
@@ -189,7 +191,9 @@ void BreakerWatch::OnClientLeft(WatchedBatch& batch, int64_t patience_ns, int64_
     blamed = circuit;
     longest_ns = ns;
   }
-  if (kBlameDivisor * longest_ns < patience_ns) return;
+  // A long run is no failure. But workers share the cores, so fewer probes would run faster.
+  if (kBlameDivisor * longest_ns < patience_ns)
+    return EndProbe(batch, blamed, ProbeResult::kLate, now_ns);
   if (breaker_->WasLeaderlessSince(now_ns - patience_ns, now_ns))
     return Release(batch, blamed, ProbeResult::kProvedNothing, now_ns);
   if (blamed == Circuit::kLog &&
@@ -256,8 +260,9 @@ void BreakerWatch::FailIfTimedOut(WatchedBatch& batch, int64_t timeout_ns, int64
 void BreakerWatch::SettleProbe(WatchedBatch& batch, Circuit circuit, bool old, int64_t now_ns) {
   if (batch.waits(circuit)) return;
   const int64_t waited_ns = batch.waited_ns(circuit);
-  const bool undecided = !batch.started_.load(std::memory_order_relaxed) ||
-                         kBlameDivisor * waited_ns >= now_ns - batch.begun_ns_;
+  const int64_t kept_ns = waited_ns == 0 ? 0 : std::max(kProbeRunNs, kBlameDivisor * waited_ns);
+  const bool undecided =
+      !batch.started_.load(std::memory_order_relaxed) || now_ns - batch.begun_ns_ <= kept_ns;
   if (undecided && !old) return;
   EndProbe(batch, circuit, waited_ns != 0 ? ProbeResult::kSucceeded : ProbeResult::kProvedNothing,
            now_ns);

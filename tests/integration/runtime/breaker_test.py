@@ -2,13 +2,15 @@
 import collections
 import contextlib
 import socket
+import ssl
+import struct
 import threading
 import time
 
 import pytest
 
 from testing.cluster import wait_condition
-from testing.resp import RespError, encode, info, ok
+from testing.resp import Client, RespError, encode, info, ok
 from testing.server import FAULTS, REAL_FAULTS
 from testing.wait import join_all, wait_until
 from testing.workers import busy_worker
@@ -301,6 +303,30 @@ def test_a_node_that_reads_late_tells_a_half_close_from_a_timeout(start_node):
     assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
 
 
+@pytest.mark.parametrize("kind", ["reset", "tls", "unix"])
+def test_every_way_of_leaving_differs_from_a_half_close(start_node, tmp_path, kind):
+    path = str(tmp_path / "s")
+    node = start_node({"runtime.storage-threads-max": 1, "unixsocket": path}, tls=kind == "tls")
+    left, half_closed = (Client(path=path) if kind == "unix" else node.client() for _ in range(2))
+    with busy_worker(node) as operator:
+        half_closed.send(b"KEYS none\r\n")
+        socket.socket.shutdown(half_closed.sock, socket.SHUT_WR)  # The method of SSLSocket would stop decrypting.
+        left.send(b"KEYS none\r\n")
+        wait_until("both wait", lambda: runtime(operator)["queue_low"] == "2")
+        time.sleep(SHORT_TIMEOUT)
+        if kind == "reset":
+            left.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        elif kind == "tls":
+            left.sock.setblocking(False)
+            with pytest.raises(ssl.SSLWantReadError):
+                left.sock.unwrap()  # Sends the closing alert.
+        left.close()
+        wait_until("it is counted", lambda: runtime(operator)["breaker_low_failures_abandoned"] == "1")
+    assert half_closed.read() == []
+    wait_until("the queue is empty", lambda: runtime(operator)["queue_low"] == "0")
+    assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
+
+
 def test_a_skipped_read_ends_the_replies_but_not_the_writes(start_node):
     node = start_node({"runtime.storage-threads-max": 1})
     late = at_priority(node, "low")
@@ -374,6 +400,28 @@ def test_impatient_clients_open_the_default_breaker_when_writes_hang(start_node)
     assert transitions(operator)[0][3] == "failures" and operator.command("GET", "k") == b"1"
     assert operator.command("FAULT.CLEAR", fault) == 1
     wait_until("it closes", lambda: operator.command("SET", "k", 2) == "OK" and states(operator)[1] == "closed")
+
+
+def test_a_half_open_circuit_admits_a_part_of_the_load_and_then_all(start_node):
+    node = start_node(BREAKER | FAULTS | {"runtime.breaker.window-ms": 3600000})
+    operator = node.client()
+    open_low(node, operator)
+    ok(operator.command("CONFIG", "SET", "runtime.breaker.timeout-low-ms", 60000))
+    wait_until("it is half open", lambda: states(operator)[2] == "half-open")
+    operator.command("FAULT.INJECT", "slow-disk", 300)
+    clients = [at_priority(node, "low") for _ in range(10)]
+
+    def admitted():
+        node.pause()
+        for client in clients:
+            client.send(b"SET k v\r\n")
+        node.resume()
+        return [client.read() for client in clients].count("OK")
+    assert [admitted() for _ in range(3)] == [3, 3, 3], "a few probes do not close it"
+    operator.command("FAULT.CLEAR")
+    wait_until("all are admitted", lambda: admitted() == len(clients))
+    ok(operator.command("CONFIG", "SET", "runtime.breaker.window-ms", 100))
+    wait_until("it closes", lambda: states(operator)[2] == "closed")
 
 
 def test_the_first_stalled_sync_delays_only_writes(start_node):
@@ -540,6 +588,22 @@ def test_a_read_in_steps_does_not_pay_for_the_work_that_interrupts_it(start_node
         passed = normal.done - begin
     normal.finish()
     assert passed < most
+
+
+def test_a_client_that_sends_one_request_after_the_other_keeps_its_floor(start_node):
+    """If each call waited out the grace period of 50 ms, ten Normal commands would pass it."""
+    node = start_node({"runtime.storage-threads-max": 1})
+    normal = Repeater(node, "normal", 16, ("DEBUG", "SLEEP", "0.005"))
+    wait_until("normal runs", lambda: normal.failure or normal.done > 20)
+    passed = []
+    with at_priority(node, "low") as low:
+        for _ in range(20):
+            time.sleep(0.01)  # The worker takes a Normal command meanwhile.
+            begin = normal.done
+            assert low.command("KEYS", "*") == []
+            passed.append(normal.done - begin)
+    normal.finish()
+    assert sorted(passed)[5] < 5, passed
 
 
 @pytest.mark.slow

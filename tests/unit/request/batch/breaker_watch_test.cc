@@ -128,9 +128,21 @@ TEST_F(BreakerWatchTest, AProbeThatRunsForLongStillCounts) {
   Wait(batch_, Circuit::kLog, 1000);
   batch_.EndWait(Circuit::kLog, At(1010));
   watch_.Sweep(At(1100));
-  EXPECT_EQ(Low(2000).state, BreakerState::kClosed);
-  EXPECT_EQ(breaker_.Status(At(2000)).transitions.back().cause,
+  EXPECT_EQ(Low(2100).state, BreakerState::kClosed);
+  EXPECT_EQ(breaker_.Status(At(2100)).transitions.back().cause,
             scheduler::BreakerCause::kProbesPassed);
+}
+
+TEST_F(BreakerWatchTest, AProbeThatRunsBeyondItsTimeoutLowersTheLimitButIsNoFailure) {
+  OpenLog();
+  ASSERT_EQ(Low(1000).state, BreakerState::kHalfOpen);
+  ASSERT_TRUE(breaker_.Admit(Circuit::kLog, Priority::kLow, batch_));
+  Wait(batch_, Circuit::kLog, 1000);
+  batch_.EndWait(Circuit::kLog, At(1010));
+  watch_.Sweep(At(1100));
+  watch_.OnClientLeft(batch_, 200 * kNsPerMs, At(1200));
+  EXPECT_EQ(Low(1200).totals.failures, (Failures{0, 2, 0}));
+  EXPECT_EQ(breaker_.Status(At(1200)).transitions.back().cause, scheduler::BreakerCause::kNoQueue);
 }
 
 TEST_F(BreakerWatchTest, AWaitThatSpansAFailoverDoesNotCount) {
