@@ -52,11 +52,10 @@ bool PassesWritesOn(const Value& status) {
          std::ranges::none_of(ConditionsOf(status), refuses);
 }
 
-// Returns the option's value according to the list in RAFT.STATUS, or nullopt if it is derived.
-std::optional<std::string> ListedValue(const Value& options, size_t option) {
+// Returns the option's value according to the list in RAFT.STATUS.
+std::string ListedValue(const Value& options, size_t option) {
   for (const Value& entry : options.items) {
-    if (entry["name"].text != config::Options()[option].shown_name()) continue;
-    return entry["derived"].text == "yes" ? std::nullopt : std::optional(entry["value"].text);
+    if (entry["name"].text == config::Options()[option].shown_name()) return entry["value"].text;
   }
   return config::DefaultValues()[option].text;
 }
@@ -160,17 +159,17 @@ void Findings::Add(Finding finding) {
 }
 
 void Findings::CompareOptions() {
-  std::set<size_t> listed;
+  std::set<size_t> chosen;  // Defaults alone may differ, because some follow from the machine.
   for (const auto& [node, options] : options_) {
     for (const Value& entry : options.items) {
-      if (const auto option = config::FindOption(entry["name"].text)) listed.insert(*option);
+      const std::optional<size_t> option = config::FindOption(entry["name"].text);
+      if (option && entry["derived"].text != "yes") chosen.insert(*option);
     }
   }
-  for (const size_t option : listed) {
+  for (const size_t option : chosen) {
     std::map<std::string, std::vector<NodeName>> nodes_by_value;
-    for (const auto& [node, options] : options_) {
-      if (const auto value = ListedValue(options, option)) nodes_by_value[*value].push_back(node);
-    }
+    for (const auto& [node, options] : options_)
+      nodes_by_value[ListedValue(options, option)].push_back(node);
     if (nodes_by_value.size() > 1) Add(DifferingOption(config::Options()[option], nodes_by_value));
   }
 }

@@ -131,8 +131,9 @@ void ReplyUniformOptions(Context& ctx) {
   ctx.reply.Bulk("options");
   ctx.reply.Array(options.size());
   for (const auto& [name, value] : options) {
-    ReplyMap(ctx.reply,
-             {{"name", name}, value ? MapEntry("value", *value) : MapEntry("derived", "yes")});
+    ReplyMap(ctx.reply, {{"name", name},
+                         {"value", value ? *value : ctx.server->config->GetText(name)},
+                         {"derived", YesOrNo(!value)}});
   }
 }
 

@@ -53,20 +53,22 @@ std::string UnsettledOf(const Findings& findings) {
   return findings.Unsettled(&commits);
 }
 
-TEST(Findings, ComparesOnlyOptionsThatBothNodesHaveChosen) {
-  const Value leader =
-      With(NodeWith("1", ""), "options", {MapOf({"name", "maxclients", "value", "500"})});
-  const auto compare = [&leader](const Value& follower) {
+TEST(Findings, ComparesOptionsThatSomebodyHasChosen) {
+  const auto limited = [](const std::string& id, const std::string& value, const char* derived) {
+    return With(NodeWith(id, ""), "options",
+                {MapOf({"name", "maxclients", "value", value, "derived", derived})});
+  };
+  const auto compare = [](const Value& leader, const Value& follower) {
     Findings findings = JudgePair(leader, follower);
     findings.CompareOptions();
     return findings.Text(0);
   };
-  EXPECT_THAT(compare(With(NodeWith("2", ""), "options", {})),
+  const Value chosen = limited("1", "500", "no");
+  EXPECT_THAT(compare(chosen, With(NodeWith("2", ""), "options", {})),
               HasSubstr("maxclients is 10000 on node 2; 500 on node 1"));
-  EXPECT_EQ(compare(NodeWith("2", "")), "") << "0.13 lists no options";
-  EXPECT_EQ(compare(With(NodeWith("2", ""), "options",
-                         {MapOf({"name", "maxclients", "derived", "yes"})})),
-            "");
+  EXPECT_THAT(compare(chosen, limited("2", "900", "yes")), HasSubstr("900 on node 2"));
+  EXPECT_EQ(compare(limited("1", "500", "yes"), limited("2", "900", "yes")), "");
+  EXPECT_EQ(compare(chosen, NodeWith("2", "")), "") << "0.13 lists no options";
 }
 
 TEST(Findings, OnlyUnavailableLeaderMeansDown) {
