@@ -269,8 +269,7 @@ def test_a_full_disk_raises_tier_failed_until_it_has_room(tmp_path):
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("layout", slow_except("shared", ["shared", "leveldb", "own", "cache"]))
 def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layout):
-    # The restart needs room for the log, the cold rows and a checkpoint of the live keys, and LevelDB for compactions.
-    disk = SmallDisk(200 if layout == "leveldb" else 140)
+    disk = SmallDisk(160 if layout == "leveldb" else 100)  # LevelDB needs room for compactions after the restart.
     node = SmallDiskServer(disk, TIERED | REPORT_UNKNOWN | {
         "shared": {},
         "leveldb": {"storage.backend": "leveldb"},
@@ -286,17 +285,25 @@ def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layou
     with node:
         wait_until("the disk is full", lambda: not accepts(200), 120, pause=0)
         wait_until("FLUSHALL is accepted", lambda: node.command("FLUSHALL") == "OK")
-        if layout == "leveldb":  # It frees rows too late to replay, on this disk, the log that has filled it.
-            wait_until("a checkpoint has replaced the log", lambda: node.command("SAVE") == "OK", pause=0.5)
         wait_until("the disk has room", lambda: accepts(2 * LIMIT // VALUE_BYTES) or node.command("FLUSHALL") is None,
                    60, pause=0.5)
-        await_within_limit(node)
+        # The disk has no room for a checkpoint of the new keys, so they may rightly fill it again.
+        wait_until("FLUSHALL is accepted again", lambda: node.command("FLUSHALL") == "OK")
         node.kill()
         node.start()
-        if layout != "cache":
-            await_within_limit(node)
-            assert_values(node, batch)
         wait_until("writes are accepted after a restart", lambda: accepts(1))
+        if layout == "cache":
+            return
+
+        wait_until("a checkpoint has replaced the log", lambda: node.command("SAVE") == "OK", pause=0.5)
+        live = LIMIT * 3 // 2 // VALUE_BYTES
+        wait_until("cold values fit", lambda: accepts(live) or node.command("FLUSHALL") is None, pause=0.5)
+        wait_until("values are cold", lambda: tier(node, "cold_bytes") > LIMIT // 4)
+        node.kill()
+        node.start()
+        wait_until("values are cold again", lambda: tier(node, "cold_bytes") > LIMIT // 4)
+        assert_values(node, batch)
+        wait_until("writes are accepted beside the cold values", lambda: accepts(1))
 
 
 def damage_rows(node):
