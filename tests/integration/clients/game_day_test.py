@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from clients.programs import JobQueue, Program, Script, tls_variables
+from clients.programs import HERE, QUEUES_PYTHON, JobQueue, Program, Script, tls_variables
 from testing import npm
 from testing.load_balancer import LoadBalancer, create_app_user
 from testing.resp import RespError, info, ok
@@ -21,8 +21,6 @@ WEB_TIMEOUT_SECONDS = 0.5
 PAUSE_SECONDS = 0.1
 # A Celery worker holds this many jobs that it has popped and not run.
 JOBS_IN_HAND = 5
-# Debian's kombu iterates over a set of callbacks from which a broken connection removes one.
-KOMBU_CRASH = "Unrecoverable error: RuntimeError('Set changed size during iteration')"
 
 
 # --- the outages ---
@@ -152,9 +150,9 @@ def worker(client):
 class Jobs(JobQueue):
     """Judges the jobs and the exits of each outage."""
 
-    def __init__(self, *args):
-        super().__init__(*args)
-        self.judged = self.crashes = 0
+    libraries = {name: [[QUEUES_PYTHON, "-B", HERE / "jobs.py", name, role] for role in ("produce", "work")]
+                 for name in ("celery", "rq")}
+    judged = 0
 
     def work(self):
         self.await_progress()
@@ -166,13 +164,11 @@ class Jobs(JobQueue):
         new, self.judged = set(accepted[self.judged:end]), end
         if not takes_node:
             self.await_done(new.issubset)
-        lost, exits, self.exits = len(new - set(self.lines("done"))), self.exits, 0
-        print(f"{name}: {self.name} lost {lost} of {len(new)} jobs, and exited {exits} times")
+        lost = len(new - set(self.lines("done")))
+        print(f"{name}: {self.name} lost {lost} of {len(new)} jobs")
         assert lost <= JOBS_IN_HAND
-        # RQ exits if any server's connection breaks in the middle of a job, and expects to be started again.
+        assert self.exits == 0
         log = (self.folder / f"{self.name}.log").read_text()
-        crashes, self.crashes = log.count(KOMBU_CRASH) - self.crashes, log.count(KOMBU_CRASH)
-        assert exits <= crashes or (self.name == "rq" and takes_node)
         assert not re.search(r"ResponseError|ExecAbortError", log + "".join(self.lines("errors")))
 
 
@@ -243,11 +239,11 @@ def test_a_short_game_day(day):
 @pytest.mark.heavy
 def test_real_programs_live_through_the_game_day(day, tmp_path):
     ports, modules = [day.balancer.port], npm.install_client_packages()
-    variables = day.login | tls_variables() | {"UNGUARDED": "1", "PAUSE_MS": "100", "QUEUED_MAX": "1"}
+    variables = day.login | tls_variables() | {"UNGUARDED": "1", "PAUSE_MS": "100", "QUEUED_MAX": "1", "ADVISED": "1"}
     scripts = [day.add(Script(Program(name, "ioredis", "plain"), modules, ports, **variables))
                for name in ("bullmq.js", "messages.js")]
     day.queues = [day.add(contextlib.closing(Jobs(name, tmp_path, "plain", ports, variables)))
-                  for name in ("celery", "rq")]
+                  for name in Jobs.libraries]
     day.work()
     for name in OUTAGES:
         day.endure(name)

@@ -8,6 +8,8 @@ import ssl
 import sys
 
 import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
 from redis.sentinel import Sentinel
 
 ADDRESSES = [("127.0.0.1", int(port)) for port in os.environ["PORTS"].split(",")]
@@ -19,6 +21,9 @@ SCHEME = "sentinel" if SENTINEL else "rediss" if TLS else "redis"
 URLS = [f"{SCHEME}://{LOGIN}{host}:{port}" for host, port in ADDRESSES]
 QUEUED_MAX = int(os.environ.get("QUEUED_MAX", 10))
 PAUSE_SECONDS = 0.05
+# The settings with which docs/guides/clients.md lets a worker survive a broken connection.
+ADVISED = "ADVISED" in os.environ
+RETRY = {"retry": Retry(ConstantBackoff(1), 60)} if ADVISED else {}
 
 
 def note(name, line):
@@ -30,8 +35,8 @@ def run_job(number):
     note("done", number)
 
 
-def connect():
-    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis.from_url(URLS[0], **TLS)
+def connect(**options):
+    return Sentinel(ADDRESSES).master_for("mymaster") if SENTINEL else redis.Redis.from_url(URLS[0], **TLS, **options)
 
 
 class CeleryQueue:
@@ -45,7 +50,7 @@ class CeleryQueue:
         self.enqueue = self.app.task(name="run_job")(run_job).delay
 
     def work(self):
-        self.app.worker_main(["worker", "--concurrency=1"])
+        self.app.worker_main(["worker", "--concurrency=1", *["--without-mingle"] * ADVISED])
 
 
 class RqQueue:
@@ -53,7 +58,7 @@ class RqQueue:
 
     def __init__(self):
         import rq
-        self.queue = rq.Queue(connection=connect())
+        self.queue = rq.Queue(connection=connect(**RETRY))
 
     def enqueue(self, number):
         self.queue.enqueue("jobs.run_job", number)

@@ -14,7 +14,9 @@ from testing.wait import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 ANSWER_SECONDS = 90
-REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"  # `make verify SUITE=applications` installs it.
+# `make verify SUITE=applications` installs these two.
+REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"
+QUEUES_PYTHON = paths.ROOT / ".cache" / "queues" / "bin" / "python"  # It has newer Celery and RQ than Debian.
 PYTHON = ["/usr/bin/python3", "-B", HERE / "jobs.py"]
 # Each entry has the command of the producer and that of the worker.
 LIBRARIES = {"sidekiq": (["ruby", HERE / "jobs.rb"], ["sidekiq", "-c", "2", "-r", HERE / "jobs.rb"]),
@@ -106,11 +108,13 @@ class JobQueue:
     verdict does not depend on the server under test.
     """
 
+    libraries = LIBRARIES
+
     def __init__(self, name, folder, mode, ports, variables):
         self.name, self.folder = name, folder
         self.environment = os.environ | variables | {"MODE": mode, "PORTS": ",".join(map(str, ports))}
         self.exits = 0
-        self.producer, self.worker = map(self.spawn, LIBRARIES[name])
+        self.producer, self.worker = map(self.spawn, self.libraries[name])
 
     def spawn(self, command):
         (self.folder / self.name).mkdir(exist_ok=True)
@@ -133,7 +137,7 @@ class JobQueue:
             assert self.producer.poll() in (None, 0), f"the producer of {self.name} failed"
             if self.worker.poll() is not None:
                 self.exits += 1
-                self.worker = self.spawn(LIBRARIES[self.name][1])
+                self.worker = self.spawn(self.libraries[self.name][1])
             return condition(set(self.lines("done")))
         wait_until(f"{self.name} runs new jobs", check, STALL_SECONDS, pause=0.1)
 
