@@ -28,6 +28,9 @@ class Node:
     def runtime(self):
         return self.client.info("runtime")
 
+    def has_stepped_back(self, user):
+        return any(row["name"] == user and row["heavy"] for row in self.client.info("userstats").values())
+
     def pools(self):
         """Returns the sizes of the thread pools as text."""
         runtime = self.runtime()

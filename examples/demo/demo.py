@@ -61,7 +61,7 @@ class Demo:
     def flood(self):
         step("3. A batch job floods the leader")
         node = self.cluster.leader()
-        say("The job has a user of its own, but the same priority as the application. Before it starts, node "
+        say("The job has a user of its own, but nobody has set a priority. Before it starts, node "
             f"{node.id} has {node.pools()}.")
         with Job(node, self.folder) as job:
             say("First it sorts a long list over and over. Such slow commands run on the pool of workers.")
@@ -73,10 +73,13 @@ class Demo:
             say("Now the job also imports rows in pipelines, which compete with the application for the event loops "
                 "and the log.")
             job.start("hset")
+            wait_until("the job steps back", lambda: node.has_stepped_back("batch"))
+            say("Kiwi has noticed that the job takes far more than its share, and now serves the application first.")
+            node.cli("info userstats")
             self.measure_beside(job, "job sorts and imports")
 
             step("4. The job is marked Low")
-            say("One rule puts the job behind the application. Neither program is changed or restarted.")
+            say("One rule puts the job behind every other user for good. Neither program is changed or restarted.")
             node.cli("acl setuser batch priority=low")
             wait_until("the job runs as Low", lambda: node.runtime()["requests_low"] > 0)
             # The status page's percentiles cover ten seconds, so they need longer to show the change.

@@ -20,6 +20,7 @@ EVENTS = [
     r"\$ redis-benchmark .* sort ",
     r"storage_resize_\d:.*cause=high-pressure",
     r"\$ redis-benchmark .* hset ",
+    r"name=batch,.*heavy=1",
     r"\$ redis-cli -p \d+ acl setuser batch priority=low\s+OK",
     r"\$ redis-cli -p \d+ fault.inject slow-disk",
     r"set greeting hello\s+TRYAGAIN the circuit breaker",
