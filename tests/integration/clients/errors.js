@@ -13,6 +13,7 @@ const RETRYABLE = [
   /Connection is closed/i, /Command timed out/i, /Failed to refresh slots cache/i, /^timeout$/,
   /Too many Cluster redirections/i, /Reached the max retries per request/i, /Cluster isn't ready/i,
   /^All sentinels are unreachable/, /^Node is disconnected$/,
+  /^Command aborted due to connection close$/, // The connection broke after a part of a pipeline's replies.
   // from node-redis
   /Socket closed/i, /Command queue state error/i, /client is offline/i, /Connection timeout/i,
   /^All the root nodes are unavailable$/, /^None of the sentinels are available$/,
