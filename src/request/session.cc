@@ -97,21 +97,34 @@ void Session::OnEndOfInput(net::Connection& connection) {
   const int64_t now_ns = SystemClock().MonotonicNs();
   state_.NoteEndOfInput();
   if (!in_flight_) return Pump(now_ns);
-  // The end of a large request cannot arrive while that request waits in the socket.
-  if (!connection.hung_up()) OnLeftUnread(input_wait_ns_);
+  // The end of a large request cannot arrive while that request waits in the socket. A batch that
+  // has not reached the log may still become a probe, so it counts when it returns.
+  if (connection.hung_up() && !path_.breaker.Refuses(connection.priority())) input_wait_ns_ = 0;
+  if (batch_.watched.waits(Circuit::kLog)) OnLeftUnread(std::exchange(input_wait_ns_, 0));
   NoteLeaving(connection.SilenceBeforeEndNs(now_ns - last_active_ms_ * kNsPerMs), now_ns);
   WatchInFlight();
 }
 
+// Time can mislead, so a client loses its reads only if it leaves a queue. If it has really gone,
+// the next reply causes a reset, and its remaining reads are skipped then.
 void Session::NoteLeaving(int64_t silence_ns, int64_t now_ns) {
   if (silence_ns < net::Connection::kHalfCloseNs) return;
-  state_.NoteAbandoned();
+  const scheduler::Priority priority = batch_.requests.priority();
+  const bool awaits_turn =
+      priority >= path_.dispatcher.sliced_from(now_ns) && home_->channel().depth(priority) != 0;
+  // A healthy log can be this slow, so the rest of a long pipeline is answered.
+  const bool awaits_log = batch_.watched.waits(Circuit::kLog) && connection_->input().size() == 0;
+  if (awaits_turn || awaits_log || batch_.watched.waits(Circuit::kWorkers)) state_.NoteAbandoned();
   if (!record_->killed() && !record_->Has(connection::ClientRecord::kBlocked) &&
       !connection_->hung_up())
     home_->watch().OnClientLeft(batch_.watched, silence_ns, now_ns);
 }
 
-void Session::OnHangUp(net::Connection&, int64_t queued_ns) { OnLeftUnread(queued_ns); }
+// A half-open circuit learns only from its probes. So the request then counts once it has been
+// read, and has become one.
+void Session::OnHangUp(net::Connection& connection, int64_t queued_ns) {
+  if (!path_.breaker.Refuses(connection.priority())) OnLeftUnread(queued_ns);
+}
 
 // Only the circuits learn of this. The request still runs, because its client may have closed only
 // its sending side, or may want no reply.
@@ -211,6 +224,7 @@ void Session::Pump(int64_t now_ns) {
     }
     tracer_.AfterParsing();
     input_wait_ns_ = connection_->TakeQueuedNs() + parser_.TakeWaitedNs();
+    if (state_.input_ended()) input_wait_ns_ = 0;  // The client's leaving has been judged.
     if (batch_.requests.size() == 1) {  // Larger batches prefetch their keys when they run.
       home_->upcoming_keys().Add(path_.keyspace, state_.db(), batch_.requests[0],
                                  batch_.ArgsOf(batch_.requests[0]));
@@ -276,6 +290,8 @@ void Session::RunOnLoop() {
     home_->log_wait().Add(ns, now_ns);
   if (FollowUser()) path_.shares.OnPassEnded(meter_, batch_, now_ns);
   outcome.processor_ns = 0;
+  if (input_wait_ns_ != 0 && state_.input_ended() && connection_ != nullptr) [[unlikely]]
+    OnLeftUnread(input_wait_ns_);
   home_->watch().End(batch_.watched, now_ns);
   if (state_.closed() || connection_ == nullptr) {
     DeleteIfDone();
@@ -603,7 +619,11 @@ void Session::Tick(int64_t now_ms) {
   if (buffers_.awaits_reader() && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
   buffers_.ReserveUnsent(*connection_);
   parser_.Tick(now_ms * kNsPerMs);
-  if (connection_->queued() || parser_.waits()) last_active_ms_ = now_ms;
+  const bool awaits_memory = parser_.waits() && !buffers_.awaits_reader();
+  if (connection_->queued() || awaits_memory) last_active_ms_ = now_ms;
+  if (meter_.account() != nullptr &&
+      (batch_.watched.waits(Circuit::kLog) || batch_.watched.waits(Circuit::kWorkers)))
+    path_.shares.OnWaiting(meter_, batch_, now_ms * kNsPerMs);
   // A client that has left gives up on a frozen slot. It may only have closed its sending side, so
   // an ordinary handover gets time to end.
   constexpr int64_t kHandoverMs = 100;
@@ -619,7 +639,7 @@ void Session::Tick(int64_t now_ms) {
       !path_.breaker.all_closed())
     return CloseSoon("it left while it waited");
   if (const ClientLimit limit =
-          buffers_.CheckProgress(*connection_, in_flight_ || parser_.waits(), now_ms);
+          buffers_.CheckProgress(*connection_, in_flight_ || awaits_memory, now_ms);
       limit != ClientLimit::kNone)
     return CloseOver(limit);
   const bool idle = !in_flight_ || record_->Has(connection::ClientRecord::kBlocked);

@@ -49,13 +49,13 @@ void MemoryQueue::AdvanceLocked() {
     for (size_t level = 0; level < waiting_.size(); ++level)
       levels |= waiting_[level].empty() ? 0 : SetOf(static_cast<Priority>(level));
     if (levels == 0) return;
-    const scheduler::Picker::Turn turn = picker_.Pick(levels);
+    scheduler::Picker picker = picker_;  // A turn that cannot be used must cost no credit.
+    const scheduler::Picker::Turn turn = picker.Pick(levels);
     std::list<Place*>& waiting = waiting_[static_cast<size_t>(turn.priority)];
     Place& first = *waiting.front();
-    const bool waits =
-        turn.priority != Priority::kCritical && must_wait_(first.bytes_, admitted_bytes_);
-    picker_.Charge(turn, waits ? 0 : scheduler::kSliceNs, levels);
-    if (waits) return;
+    if (turn.priority != Priority::kCritical && must_wait_(first.bytes_, admitted_bytes_)) return;
+    picker.Charge(turn, scheduler::kSliceNs, levels);
+    picker_ = picker;
     waiting.pop_front();
     admitted_bytes_ += first.bytes_;
     first.admitted_ns_ = SystemClock().MonotonicNs();
