@@ -425,7 +425,12 @@ void Reply(Context& ctx) {
 
 void Priority(Context& ctx) {
   if (ctx.args.size() > 3) return ReplyArityError(ctx, "client|priority");
-  if (ctx.args.size() == 2) return ctx.reply.Bulk(scheduler::PriorityName(ctx.session->priority()));
+  if (ctx.args.size() == 2) {
+    // A client must be able to choose again what it has read here.
+    const scheduler::Priority level = ctx.session->priority();
+    return ctx.reply.Bulk(scheduler::PriorityName(
+        level == scheduler::Priority::kHeavy ? scheduler::Priority::kNormal : level));
+  }
   for (const scheduler::Priority priority :
        {scheduler::Priority::kHigh, scheduler::Priority::kNormal, scheduler::Priority::kLow}) {
     if (!EqualsIgnoreCase(ctx.args[2], scheduler::PriorityName(priority))) continue;

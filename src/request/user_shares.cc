@@ -86,6 +86,12 @@ void UserShares::OnPassEnded(const UserMeter& meter, const Batch& batch, int64_t
     NoteRequest(meter.account(), now_ns);
 }
 
+// A flood must not return to Normal while a lighter user still waits behind its backlog.
+void UserShares::OnWaiting(const UserMeter& meter, const Batch& batch, int64_t now_ns) {
+  if (!meter.account()->noticed.load(std::memory_order_relaxed) && CompetesForShare(batch.requests))
+    NoteRequest(meter.account(), now_ns);
+}
+
 void UserShares::OnReplayed(const engine::Applier::UserWrites& writes) {
   if (const UserAccountRef& last = replayed_.account();
       last == nullptr || last->name != writes.user || last->deleted) [[unlikely]]

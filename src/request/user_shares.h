@@ -40,11 +40,14 @@ class UserShares {
   };
   explicit UserShares(const Parts& parts);
 
-  // --- for a session, which must own the batch; `meter` must have an account ---
+  // --- for the session of `batch`; `meter` must have an account ---
   // Counts the requests of a new batch. Call this before it is submitted.
   void OnParsed(const UserMeter& meter, const Batch& batch, int64_t now_ns);
   // Counts the time of a pass that has returned.
   void OnPassEnded(const UserMeter& meter, const Batch& batch, int64_t now_ns);
+  // Notes that a batch in flight still waits for the log or a worker. Its loop may call this,
+  // because it reads only what was parsed.
+  void OnWaiting(const UserMeter& meter, const Batch& batch, int64_t now_ns);
 
   // Counts the writes of another node's client. Only the applying thread may call this.
   void OnReplayed(const engine::Applier::UserWrites& writes);

@@ -12,7 +12,7 @@ A full run takes about two hours, and writes its plots into docs/performance. An
 build/bench, unless --output names another folder. The figures are saved in build/bench/isolation.json, or as --save
 says. A missed target is no failure. This run of the main targets takes about 4 minutes:
 
-  make bench-isolation ARGS="--setups one follower --floods set-pipe sort scripts --modes old kiwi low --rounds 1 \\
+  make bench-isolation ARGS="--setups one,follower --floods set-pipe,sort,scripts --modes old,kiwi,low --rounds 1 \\
                              --against OLD_BINARY"
 """
 import argparse

@@ -18,6 +18,12 @@ struct UserRow {
   size_t connections = 0;
   UserUsage usage = {};
   bool heavy = false;
+
+  void Add(const UserRow& other) {
+    connections += other.connections;
+    usage.Add(other.usage);
+    heavy = heavy || other.heavy;
+  }
 };
 
 // Also escapes the separators of INFO.
@@ -140,27 +146,27 @@ void UserAccounts::AddStats(FunctionRef<size_t(const std::string&)> connections_
   // The status page names users only after a login, so it takes them from the report of top.
   if (!rows || out.Wants(metrics::kPageOverview)) return;
   const std::vector<acl::AclUserRef> users = users_.All();
-  std::vector<UserRow> labelled;
   UserRow others{.name = kOtherUsers};
-  MutexLock lock(mu_);
-  DropDeleted();
+  std::map<std::string, UserAccountRef, std::less<>> accounts;
+  bool has_others = false;
+  {
+    MutexLock lock(mu_);  // Logins must not wait for the formatting.
+    DropDeleted();
+    accounts = accounts_;
+    others.usage = deleted_others_;
+    has_others = labels_ < accounts.size() || others.usage.requests != 0;
+  }
+  std::vector<UserRow> labelled;
   for (size_t i = 0; i < users.size(); ++i) {
     UserRow row{.name = users[i]->name, .connections = connections_of(users[i]->name)};
-    if (const auto found = accounts_.find(row.name); found != accounts_.end()) {
+    if (const auto found = accounts.find(row.name); found != accounts.end()) {
       row.usage = found->second->Sum();
       row.heavy = found->second->steps_back;
-      if (found->second->labelled) {
-        labelled.push_back(row);
-      } else {
-        others.connections += row.connections;
-        others.usage.Add(row.usage);
-        others.heavy |= row.heavy;
-      }
+      found->second->labelled ? labelled.push_back(row) : others.Add(row);
     }
     if (rows.in_info()) rows.Field("userstat_" + std::to_string(i), FormatUserRow(row));
   }
-  others.usage.Add(deleted_others_);
-  if (labels_ < accounts_.size() || others.usage.requests != 0) labelled.push_back(others);
+  if (has_others) labelled.push_back(others);
   AddUserMetrics(labelled, rows);
 }
 

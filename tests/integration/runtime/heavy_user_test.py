@@ -2,14 +2,17 @@
 import contextlib
 import re
 import threading
+import time
 
 import pytest
 
+from testing.ctl import ctl, succeeded
 from testing.exposition import get, scrape, value
 from testing.ports import free_port
-from testing.resp import RespError, encode, error_of, info, ok
+from testing.resp import RespError, encode, error_of, info, ok, unanswered
 from testing.shards import Shards
 from testing.wait import join_all, wait_until
+from testing.workers import busy_worker
 
 SLOW_WRITE = "for i = 1, 300000 do end return redis.call('INCR', KEYS[1])"
 CONNECTIONS = 24
@@ -89,6 +92,15 @@ def await_overtaking(client, key="job"):
     wait_until("the client's writes pass the flood", lambda: calls_passed(client, key) < CONNECTIONS / 4, 20)
 
 
+def script_of_us(node, us):
+    """Returns a script like SLOW_WRITE that takes about this long, whatever the build."""
+    add_users(node, "clock")
+    client = login(node, "clock")
+    totals = [(client.command("EVAL", "for i = 1, 30000 do end", 0), user_stats(node)["clock"]["usec"])[1]
+              for _ in range(10)]
+    return SLOW_WRITE.replace("300000", str(30000 * us // min(b - a for a, b in zip(totals, totals[1:]))))
+
+
 # ---- counting
 
 @pytest.mark.smoke
@@ -154,6 +166,14 @@ def test_every_node_counts_the_time_of_a_write(start_cluster):
 
 
 # ---- stepping back
+
+def test_top_shows_who_has_stepped_back(node):
+    add_users(node, "job", "shop")
+    shop = login(node, "shop")
+    with flood([node], "job"), in_threads(1, lambda _: shop.command("GET", "cart")):
+        wait_until("top names the job first", lambda: re.search(
+            r"stepped back\njob .* on 1 node\n(.*\n)*shop .* no\n", succeeded(ctl("top", node=node))), 120)
+
 
 @pytest.mark.smoke
 def test_a_flood_steps_back_and_returns(node):
@@ -267,25 +287,44 @@ def test_blocked_clients_are_served_in_their_order(node):
         assert [waiter.read()[1] for waiter in waiters] == [b"0", b"1", b"2", b"3"]
 
 
+@pytest.mark.slow
+def test_a_flood_stays_back_while_a_lighter_user_waits(start_node):
+    node = start_node({"runtime.storage-threads-max": 1})
+    add_users(node, "job", "shop")
+    shop = login(node, "shop")
+    with flood([node], "job", [("GET", "job")] * 1000, connections=8), busy_worker(node) as operator:
+        def flood_is_heavy():
+            return "heavy=1" in str(info(operator, "userstats"))
+
+        wait_until("it steps back", lambda: (shop.command("GET", "cart"), flood_is_heavy())[1])
+        shop.send(encode("SORT", "list", "BY", "weight*"))
+        until = time.monotonic() + 6  # Longer than a request is remembered.
+        while time.monotonic() < until:
+            assert flood_is_heavy() and unanswered(shop)
+            time.sleep(0.1)
+    assert shop.read() == []
+
+
 def test_timeouts_refuse_only_their_user_even_at_anothers_first_request(node):
     add_users(node, "job", "shop")
     shop, errors = login(node, "shop"), []
-    node.command("EVAL", SLOW_WRITE, 1, "job")
-    script = SLOW_WRITE.replace("300000", str(300000 * 30_000 // user_stats(node)["default"]["usec"]))  # About 30 ms.
+    script = script_of_us(node, 20_000)
 
     def impatient(_):
         with node.client() as client, contextlib.suppress(TimeoutError):
             ok(client.command("AUTH", "job", "pw"))
-            client.sock.settimeout(0.5)
+            client.sock.settimeout(0.4)
             reply = client.command("EVAL", script, 1, "job")
             if isinstance(reply, RespError):
                 errors.append(reply)
-                threading.Event().wait(0.05)
+                time.sleep(0.05)
 
-    with in_threads(60, impatient):
+    with in_threads(40, impatient):
         wait_until("the sole user opens normal", lambda: info(shop, "runtime")["breaker_normal"] == "open")
         wait_until("the user meets the circuit of heavy", lambda: (ok(shop.command("SET", "cart", 1)),
                                                                    any("priority heavy" in each for each in errors))[1])
+    job = login(node, "job")
+    wait_until("its queue has drained, and it is served again", lambda: job.command("SET", "k", 1) == "OK")
     stats = user_stats(node)
     assert stats["job"]["refused"] >= len(errors) and stats["shop"]["refused"] == 0
 
