@@ -1,7 +1,5 @@
 #include "clients/connection/connection_limits.h"
 
-#include <tuple>
-
 namespace kiwi::connection {
 
 void ConnectionLimits::SetLimits(size_t max, size_t reserved) {
@@ -30,19 +28,18 @@ void ConnectionLimits::Erase(uint64_t id) {
 }
 
 void ConnectionLimits::Move(uint64_t id, Entry& entry, Place place, std::string_view user) {
-  if (entry.place != Place::kWaiting && --entry.user->second == 0) users_.erase(entry.user);
-  if (entry.place == Place::kOrdinary) {
-    --ordinary_;
+  if (entry.place == Place::kWaiting) {
+    waiting_.erase(id);
   } else {
-    (entry.place == Place::kWaiting ? waiting_ : reserved_).erase(id);
+    --(entry.place == Place::kOrdinary ? ordinary_ : reserved_);
+    if (--entry.user->second == 0) users_.erase(entry.user);
   }
   entry = {.place = place};
-  if (place == Place::kOrdinary) {
-    ++ordinary_;
-  } else {
-    (place == Place::kWaiting ? waiting_ : reserved_).insert(id);
+  if (place == Place::kWaiting) {
+    waiting_.insert(id);
+    return;
   }
-  if (place == Place::kWaiting) return;
+  ++(place == Place::kOrdinary ? ordinary_ : reserved_);
   entry.user = users_.try_emplace(std::string(user)).first;
   ++entry.user->second;
 }
@@ -72,36 +69,15 @@ ConnectionLimits::Verdict ConnectionLimits::AdmitToReserve(uint64_t id, Entry& e
   if (!claim.administrator || (waits && reserved_max_ == 0))
     return {.refusal = Refusal::kNodeLimit};
   if (waits && claim.purpose == Purpose::kHandshake) return {};
-  uint64_t displaced = 0;
-  if (waits && reserved_.size() >= reserved_max_) {
-    displaced = ChooseDisplaced(claim);
-    if (displaced == 0) return {.refusal = Refusal::kNodeLimit};
-    Erase(displaced);
+  if (waits && reserved_ >= reserved_max_) {
+    // A user with few connections is not the one who leaks, so it may run any command. A waiting
+    // connection is not counted, however, and would escape the user's own limit.
+    const bool may_work = claim.user_max == 0 && CountOf(claim.user) < reserved_max_;
+    if (claim.purpose == Purpose::kAdministration || may_work) return {};
+    return {.refusal = Refusal::kNodeLimit};
   }
   if (waits || entry.user->first != claim.user) Move(id, entry, Place::kReserved, claim.user);
-  entry.administers |= claim.purpose == Purpose::kAdministration;
-  entry.last_use = ++uses_;
-  return {.place = Place::kReserved, .displaced = displaced};
-}
-
-// Other commands than administrative ones only displace a user with more connections. An operator
-// with a user of its own can then do anything, whereas a leak cannot displace anybody.
-uint64_t ConnectionLimits::ChooseDisplaced(const Claim& claim) const {
-  const size_t own = CountOf(claim.user);
-  uint64_t chosen = 0;
-  const Entry* weakest = nullptr;
-  for (const uint64_t id : reserved_) {
-    const Entry& entry = entries_.at(id);
-    if (claim.purpose != Purpose::kAdministration &&
-        (entry.administers || entry.user->second <= own + 1))
-      continue;
-    if (weakest == nullptr || std::tie(entry.administers, entry.last_use) <
-                                  std::tie(weakest->administers, weakest->last_use)) {
-      weakest = &entry;
-      chosen = id;
-    }
-  }
-  return chosen;
+  return {.place = Place::kReserved};
 }
 
 void ConnectionLimits::LogOut(uint64_t id) {

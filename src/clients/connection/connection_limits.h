@@ -7,8 +7,9 @@
 // waiting connections by closing the oldest.
 //
 // Without a free ordinary place, an administrator may use the reserve. By default, the application
-// is an administrator too, because both are the default user. It therefore only borrows the
-// reserve: an administrative command takes the place of the least recently used connection there.
+// is an administrator too, because both are the default user, so it can fill the reserve. An
+// operator's connection then keeps waiting, and runs administrative commands meanwhile. It never
+// takes another's place, because client libraries and exporters send such commands too.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +36,7 @@ class ConnectionLimits {
   enum class Purpose : uint8_t {
     kHandshake,  // A login, or a command such as SELECT or INFO. An administrator may keep waiting.
     kWork,
-    kAdministration,
+    kAdministration,  // An administrator keeps waiting only if the reserve is full.
   };
   struct Claim {
     std::string_view user;
@@ -47,7 +48,6 @@ class ConnectionLimits {
   struct Verdict {
     Refusal refusal = Refusal::kNone;  // A refusal changes nothing.
     Place place = Place::kWaiting;
-    uint64_t displaced = 0;  // A connection that the caller must close, or 0.
   };
 
   // `reserved` is part of `max`, and must be below it. Lower limits close no connection.
@@ -78,27 +78,21 @@ class ConnectionLimits {
   struct Entry {
     Place place = Place::kWaiting;
     UserCounts::iterator user = {};  // Invalid while the connection waits.
-    // These fields order the connections in the reserve.
-    bool administers = false;
-    uint64_t last_use = 0;
   };
 
   void Move(uint64_t id, Entry& entry, Place place, std::string_view user) KIWI_REQUIRES(mu_);
   void Erase(uint64_t id) KIWI_REQUIRES(mu_);
   size_t CountOf(std::string_view user) const KIWI_REQUIRES(mu_);
   Verdict AdmitToReserve(uint64_t id, Entry& entry, const Claim& claim) KIWI_REQUIRES(mu_);
-  // Returns the connection in the reserve that must give way to `claim`, or 0.
-  uint64_t ChooseDisplaced(const Claim& claim) const KIWI_REQUIRES(mu_);
 
   mutable Mutex mu_;
   size_t ordinary_max_ KIWI_GUARDED_BY(mu_) = SIZE_MAX;
   size_t reserved_max_ KIWI_GUARDED_BY(mu_) = 0;
   std::unordered_map<uint64_t, Entry> entries_ KIWI_GUARDED_BY(mu_);
   std::set<uint64_t> waiting_ KIWI_GUARDED_BY(mu_);
-  std::set<uint64_t> reserved_ KIWI_GUARDED_BY(mu_);
+  size_t reserved_ KIWI_GUARDED_BY(mu_) = 0;
   size_t ordinary_ KIWI_GUARDED_BY(mu_) = 0;
   UserCounts users_ KIWI_GUARDED_BY(mu_);
-  uint64_t uses_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace kiwi::connection

@@ -66,7 +66,6 @@ bool Login::Admit(const acl::AclUser& user, Purpose purpose) {
     LogRefusedLogin(user, verdict.refusal);
     return false;
   }
-  services_.clients->CloseDisplaced(verdict.displaced);
   place_ = verdict.place;
   UpdateUnrestricted();
   return true;

@@ -163,13 +163,29 @@ def test_the_operator_gets_in_if_the_application_is_the_default_user_too(start_n
     assert info(operator)["rejected_connections"] == "5"
     ok(operator.command("CLIENT", "LIST"))
     assert not leak(connect_as_default, node, ("PING",), 5)
-    assert operator.command("CLIENT", "KILL", "USER", "default") == 19
+    assert operator.command("CLIENT", "KILL", "USER", "default") == 20
+    assert operator.command("PING") == "PONG"
 
 
-def test_an_operator_with_its_own_user_displaces_an_application_with_all_rights(start_node, connect):
+def test_libraries_and_tools_close_no_connection_of_a_full_node(start_node, connect):
+    node = start_empty(start_node, {})
+    held = leak(connect, node, ("PING",), 20)
+    for command in ("CONFIG", "GET", "databases"), ("CLIENT", "NO-EVICT", "on"), ("SLOWLOG", "LEN"):
+        newcomer = connect(node)
+        ok(newcomer.command(*command))
+        assert newcomer.command("GET", "k") == TOO_MANY
+    assert "maxclients" in ctl("status", node=node).stdout
+    assert [client.command("PING") for client in held] == ["PONG"] * 20
+
+
+def test_an_operator_with_its_own_user_works_beside_an_application_with_all_rights(start_node, connect):
     node = start_empty(start_node, {"user": "app on >pw ~* +@all"})
     assert len(leak(lambda node: log_in(connect(node)), node, ("PING",), 25)) == 20
-    ok(connect(node).command("SET", "k", 1))
+    operator = connect(node)
+    ok(operator.command("SET", "k", 1))
+    ok(operator.command("ACL", "SETUSER", "other", "on", ">pw", "+@all", "maxclients=1"))
+    assert log_in(connect(node), "other").command("PING") == TOO_MANY
+    assert operator.command("CLIENT", "KILL", "USER", "app") == 20
 
 
 @pytest.mark.parametrize("command", [None, ("PING",)])
