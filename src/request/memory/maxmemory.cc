@@ -521,6 +521,14 @@ std::vector<EstimatedWrite> ListWrites(const Batch& batch, const Request& reques
   return writes;
 }
 
+// Returns true if scripts with `input_bytes` of arguments may still run in a full database. One
+// that deletes first cannot be stopped when it adds, so together they get almost a tenth of the
+// limit. That margin counts from the ceiling, so that they can drain a database whose limit was
+// lowered.
+bool HasMarginForScripts(MemoryBudget& budget, uint64_t limit, uint64_t input_bytes) {
+  return budget.UsedBytes() + input_bytes <= budget.UpdateCeiling(limit) + limit / 16;
+}
+
 }  // namespace
 
 std::string MemoryVerdict::error() const {
@@ -652,7 +660,7 @@ MemoryVerdict MemoryLimiter::ReservePeak(Batch& batch, const Request& request,
 }
 
 // The part of Reserve that enforces maxmemory-per-database. Scripts still run in a full database,
-// as they do above maxmemory, because they may only remove data.
+// within a margin, because they may only remove data.
 MemoryVerdict MemoryLimiter::ReserveInDatabases(Batch& batch, const Request& request) {
   const auto for_each_growth = [&](const auto& visit) {
     ForEachDatabaseWrite(batch, request, [&](const Command& command, Args args, int db) {
@@ -675,7 +683,10 @@ MemoryVerdict MemoryLimiter::ReserveInDatabases(Batch& batch, const Request& req
     MemoryVerdict verdict = ReserveGrowth(batch, request, budget, growth);
     if (verdict.refused()) {
       verdict.db = budget.db();
-      if (!only_scripts) verdict.refusal = Refusal::kDatabase;
+      if (!only_scripts ||
+          !HasMarginForScripts(budget, evictor_.LimitInForce(budget), growth.input_bytes)) {
+        verdict.refusal = Refusal::kDatabase;
+      }
     }
     if (verdict.wait || verdict.refused()) result = verdict;
     return result.wait || result.refusal == Refusal::kDatabase;

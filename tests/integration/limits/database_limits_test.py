@@ -126,6 +126,20 @@ def test_a_leak_stops_at_the_limit(start_node, options, db, leak):
     wait_until("the database is at its limit", lambda: 0.8 * MB < used(node) < 1.05 * MB)
 
 
+@pytest.mark.parametrize("script", [
+    pytest.param("redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, 0) return redis.call('ZADD', KEYS[1], 1, ARGV[1])",
+                 id="rate-limiter"),
+    pytest.param("#!lua flags=allow-oom\nreturn redis.call('ZADD', KEYS[1], 1, ARGV[1])", id="allow-oom")])
+def test_a_leak_through_scripts_that_a_full_database_admits_is_bounded(start_node, script):
+    node = start_node(LIMITED | {"maxmemory": "2mb", "raft.fsync": "no"})
+    calls = [("EVAL", script, 1, i, VALUE) for i in range(250)]
+    assert run(node, 1, calls)[-1] == FULL
+    assert FULL in error_of(run(node, 1, [("MULTI",), calls[-1], ("EXEC",)])[-1])
+    ok(node.command("SET", "other", VALUE))
+    wait_until("the use is measured", lambda: MB < used(node) < 1.15 * MB)
+    assert run(node, 1, [("EVAL", "return redis.call('ZCARD', 0)", 0), ("DEL", *range(30)), calls[-1]]) == [1, 30, 1]
+
+
 def test_a_lower_limit_evicts_without_a_write_and_survives_a_restart(start_node):
     node = start_node({"maxmemory-policy": "volatile-ttl"})
     for db in 0, 1:
