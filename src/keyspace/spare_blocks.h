@@ -10,8 +10,17 @@
 
 namespace kiwi::keyspace {
 
+// GCC and Clang announce AddressSanitizer in different ways.
+#if defined(__SANITIZE_ADDRESS__)
+#define KIWI_ADDRESS_SANITIZER
+#elif defined(__has_feature)
+#if __has_feature(address_sanitizer)
+#define KIWI_ADDRESS_SANITIZER
+#endif
+#endif
+
 // The limit for a net loop, which covers the writes of a busy iteration.
-#ifdef __SANITIZE_ADDRESS__
+#ifdef KIWI_ADDRESS_SANITIZER
 inline constexpr size_t kSpareBlockBytesMax = 0;  // A reuse would hide a use after free.
 #else
 inline constexpr size_t kSpareBlockBytesMax = 1 << 20;
