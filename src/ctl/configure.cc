@@ -205,7 +205,7 @@ Words GetCommandOf(const OptionChanges& changes) {
 class ClusterChange {
  public:
   ClusterChange(OptionChanges changes, NodeLinks* links)
-      : links_(*links), previous_(links->size()) {
+      : links_(*links), previous_(links->size()), written_(links->size()) {
     for (OptionChange& change : changes)
       (IsReplicatedOption(change) ? replicated_ : local_).push_back(std::move(change));
   }
@@ -217,7 +217,9 @@ class ClusterChange {
   Status ReadPrevious();
   Status SetLocal();
   Status SetReplicated();
-  // Gives the nodes their previous local values back after `refusal`, and returns the exit code.
+  // Restores a link's previous local values, except those that somebody has changed again.
+  Status Restore(size_t link);
+  // Restores all links after `refusal`, and returns the exit code.
   int RollBack(const Status& refusal);
   void AwaitReplicated();
   void PrintChanges(const std::string& rewrite) const;
@@ -227,6 +229,7 @@ class ClusterChange {
   OptionChanges local_;
   OptionChanges replicated_;
   std::vector<Value> previous_;    // Each link's reply to CONFIG GET, if it has answered.
+  std::vector<Value> written_;     // Each link's reply to CONFIG GET right after the change.
   std::vector<size_t> changed_;    // The links that have accepted the local options.
   std::vector<size_t> uncertain_;  // The links that broke while they changed them.
   bool in_memory_ = false;         // True if the cluster keeps nothing on disk.
@@ -239,7 +242,7 @@ int ClusterChange::Run(const std::string& rewrite) {
   if (status.code() == StatusCode::kUnknownOutcome) {
     replicated_.clear();
     PrintChanges(rewrite);
-    ReportUnreached();
+    if (!local_.empty()) ReportUnreached();
     return ExitCode(status);
   }
   if (!status.ok()) return RollBack(status);
@@ -267,6 +270,9 @@ Status ClusterChange::SetLocal() {
     if (status.code() == StatusCode::kInvalidArgument)
       return status.WithContext(links_[i].Label() + " refuses the change");
     (status.ok() ? changed_ : uncertain_).push_back(i);
+    // A node may store another text than it was given, such as an absolute path.
+    if (Result<Value> reply = AskLink(&links_[i], GetCommandOf(local_)); reply.ok())
+      written_[i] = std::move(*reply);
   }
   return {};
 }
@@ -281,6 +287,11 @@ Status ClusterChange::SetReplicated() {
     const auto says = [&status](std::string_view code) {
       return status.message().find(code) != std::string_view::npos;
     };
+    // This error only means that a shard lags or is down. It has no code of its own.
+    if (says("the change is stored")) {
+      PrintWarning(std::string(status.message()));
+      return {};
+    }
     if (status.code() == StatusCode::kNetwork || says("UNKNOWN")) {
       return {StatusCode::kUnknownOutcome,
               fmt::format("{}; it is not known whether the cluster-wide options have changed, so "
@@ -292,16 +303,30 @@ Status ClusterChange::SetReplicated() {
   return status;
 }
 
+Status ClusterChange::Restore(size_t link) {
+  KIWI_ASSIGN_OR_RETURN(const Value present, AskLink(&links_[link], GetCommandOf(local_)));
+  OptionChanges old;
+  for (const OptionChange& change : local_) {
+    const std::string name = change.name();
+    if (change.secret()) continue;
+    if (!written_[link].list || present[name].text == written_[link][name].text) {
+      old.push_back({change.row, previous_[link][name].text, {}});
+    } else {
+      PrintWarning(fmt::format("{} keeps its value of {}, which somebody has changed meanwhile",
+                               links_[link].Label(), name));
+    }
+  }
+  if (!old.empty()) KIWI_RETURN_IF_ERROR(AskLink(&links_[link], SetCommandOf(old)).status());
+  if (std::ranges::none_of(local_, &OptionChange::secret)) return {};
+  return RefuseOption("its previous secret cannot be read");
+}
+
 int ClusterChange::RollBack(const Status& refusal) {
-  OptionChanges old = local_;
-  const bool has_secret = std::erase_if(old, [](const OptionChange& c) { return c.secret(); }) != 0;
   bool restored = uncertain_.empty();
   for (const size_t i : uncertain_)
     ReportNodeFailure(links_[i], "may have the new values", links_[i].failure);
   for (const size_t i : changed_) {
-    for (OptionChange& change : old) change.given = previous_[i][change.name()].text;
-    Status status = old.empty() ? Status() : AskLink(&links_[i], SetCommandOf(old)).status();
-    if (status.ok() && has_secret) status = RefuseOption("its previous secret cannot be read");
+    const Status status = Restore(i);
     if (!status.ok()) ReportNodeFailure(links_[i], "keeps new values", status);
     restored &= status.ok();
   }

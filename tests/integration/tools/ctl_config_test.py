@@ -7,12 +7,13 @@ import subprocess
 import pytest
 
 from testing.cluster import STEADY, Cluster
-from testing.ctl import ctl, ctl_command, refusal, succeeded
+from testing.ctl import Background, ctl, ctl_command, refusal, succeeded
 from testing.exposition import get
 from testing.load_balancer import LoadBalancer
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import ConfiguredServer
+from testing.wait import wait_until
 
 
 def values(servers, name):
@@ -110,6 +111,30 @@ def test_all_shards_are_covered_with_tls_and_a_password(start_shards):
     assert differences(first, *login) == []
     ok(second.command("CONFIG", "SET", "timeout", 800))
     assert differences(first, *login) == ["timeout is 700 on node 1 of shard 1; 800 on node 1 of shard 2"]
+
+
+def test_a_change_that_a_dead_shard_has_not_confirmed_counts_as_made(start_shards):
+    first, second = start_shards().servers
+    second.kill()
+    done = ctl("config", "set", "timeout", 700, "maxmemory-samples", 9, node=first)
+    assert done.returncode == 2 and "node 1 of shard 2 is unreachable" in done.stderr
+    assert "maxmemory-samples is now 9" in done.stdout and "nothing was changed" not in done.stderr
+    assert values([first], "timeout") == ["700"] and values([first], "maxmemory-samples") == ["9"]
+
+
+def test_a_rollback_spares_a_concurrent_change(start_shards, tmp_path):
+    first, second = start_shards().servers
+    restored = ["slowlog-max-len", "client-output-buffer-limit"]
+    before = [values([second], name) for name in restored]
+    ok(second.command("CONFIG", "RESETSTAT"))
+    first.kill()  # The other shard waits for it for some seconds before it refuses a cluster-wide option.
+    with Background(tmp_path, second, "config", "set", "timeout", 700, restored[0], 7, restored[1], "pubsub 1mb 1mb 5",
+                    "maxmemory-samples", 9) as change:
+        wait_until("kiwi-ctl has read the options before and after its change",
+                   lambda: b"cmdstat_config|get:calls=2," in second.command("INFO", "commandstats"))
+        ok(second.command("CONFIG", "SET", "timeout", 800))
+        assert change.wait() == 1 and "keeps its value of timeout" in change.said()
+    assert values([second], "timeout") == ["800"] and [values([second], name) for name in restored] == before
 
 
 def test_secrets_are_never_shown(start_node, tmp_path):
