@@ -5,6 +5,7 @@
 
 #include "base/metrics/report.h"
 #include "clients/connection/client_registry.h"
+#include "commands/acl/users.h"
 #include "commands/core/args.h"
 #include "commands/core/server_view.h"
 #include "commands/core/session_view.h"
@@ -32,8 +33,17 @@ metrics::Sections SelectSections(Args names) {
   return sections;
 }
 
+// Applications often get INFO for their libraries, and must not learn about other users from it.
+bool MaySeeOtherUsers(const Context& ctx) {
+  const std::string_view args[] = {"client", "list"};
+  return ctx.session != nullptr &&
+         !ctx.session->user().permissions.Check(*CommandTable::Get().Find(args), args, 0);
+}
+
 void Info(Context& ctx) {
-  const metrics::Sections sections = SelectSections(ctx.args.subspan(1));
+  metrics::Sections sections = SelectSections(ctx.args.subspan(1));
+  if ((sections & metrics::kInfoUsers) != 0 && !MaySeeOtherUsers(ctx))
+    sections &= ~metrics::kInfoUsers;
   const std::string text =
       ctx.server->statistics->Collect(sections, UsesTls(ctx.session), ctx.db.index()).InfoText();
   // Look at the text, because the role may have changed again since it was collected.

@@ -229,3 +229,14 @@ def test_a_session_of_hotkeys_spans_the_members(cluster):
     ("METRICS 1 CPU SLOTS 1 5", "non-cluster mode"), ("METRICS 1 CPU OTHER", "syntax error")])
 def test_hotkeys_refuses_what_redis_refuses(client, words, error):
     assert error in error_of(client.command("HOTKEYS", "START", *words.split()))
+
+
+def test_info_names_other_users_only_to_those_who_may_list_clients(node):
+    ok(node.command("ACL", "SETUSER", "neighbour", "on", ">pass"))
+    for rules, visible in (["+@all", "-@admin"], False), (["+client|list"], True):
+        ok(node.command("ACL", "SETUSER", "app", "on", ">pass", *rules))
+        with node.client() as app:
+            ok(app.command("AUTH", "app", "pass"))
+            for section in "userstats", "everything":
+                assert (b"neighbour" in app.command("INFO", section)) == visible
+    assert node.command("ACL", "LOG") == []
