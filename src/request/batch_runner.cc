@@ -72,15 +72,18 @@ void NoteCommand(SessionState& session, Request& request) {
     request.tracked = session.tracking().Decide(command);
 }
 
-// Skips a read whose client has left, unless the call has begun. Later replies are dropped too,
-// because a client that still listens would take them for the replies to the wrong requests.
+// Skips a read whose client has left, unless the call has begun. The client may have closed only
+// its sending side, so the read gets an error, which keeps the later replies in their places.
 std::optional<Step> SkipIfAbandoned(Batch& batch, Request& request) {
   if (!batch.session().abandoned()) [[likely]]
     return std::nullopt;
   if (!request.command->Is(commands::kReadOnly) || batch.detached || batch.next_blocks())
     return std::nullopt;
-  batch.session().DropAllReplies();
-  return batch.Answer(request, [](resp::ReplyWriter&) {});
+  return batch.Answer(request, [](resp::ReplyWriter& reply) {
+    reply.Error(
+        "TRYAGAIN the read was skipped, because the client closed its sending side while it waited "
+        "in a queue. Keep the connection open until the last reply.");
+  });
 }
 
 // Returns true if the pass must end before its next request gets what it needs.

@@ -327,17 +327,33 @@ def test_every_way_of_leaving_differs_from_a_half_close(start_node, tmp_path, ki
     assert info(operator, "commandstats")["cmdstat_keys"].startswith("calls=1,")
 
 
-def test_a_skipped_read_ends_the_replies_but_not_the_writes(start_node):
+def test_a_skipped_read_gets_an_error_and_the_other_requests_run(start_node):
     node = start_node({"runtime.storage-threads-max": 1})
     late = at_priority(node, "low")
     with busy_worker(node) as operator:
-        late.send(b"KEYS none\r\nSET k 1\r\n")
+        late.send(b"KEYS none\r\nCLIENT REPLY ON\r\nSELECT 1\r\nWATCH k\r\nGET k\r\n"
+                  b"MULTI\r\nINCR k\r\nGET k\r\nEXEC\r\n")
         wait_until("it waits", lambda: runtime(operator)["queue_low"] == "1")
         time.sleep(SHORT_TIMEOUT)
         late.sock.shutdown(socket.SHUT_WR)
         wait_until("it is counted", lambda: runtime(operator)["breaker_low_failures_abandoned"] == "1")
-    assert late.sock.recv(100) == b""
-    assert node.command("GET", "k") == b"1"
+    skipped, *replies = (late.read() for _ in range(9))
+    assert skipped.startswith("TRYAGAIN the read was skipped")
+    assert replies == ["OK", "OK", "OK", skipped, "OK", "QUEUED", "QUEUED", [1, b"1"]]
+    assert node.client().pipeline([("GET", "k"), ("SELECT", 1), ("GET", "k")]) == [None, "OK", b"1"]
+
+
+def test_a_late_half_close_loses_no_reply_without_a_queue(node):
+    client = node.client()
+    ok(client.command("SET", "a", 1))
+    with socket.create_server(("127.0.0.1", 0)) as target:
+        target.settimeout(60)
+        client.send(encode("MIGRATE", *target.getsockname(), "a", 0, 600_000) + encode("GET", "a"))
+        with target.accept()[0]:  # The command runs for as long as its target stays silent.
+            time.sleep(SHORT_TIMEOUT)
+            client.sock.shutdown(socket.SHUT_WR)
+            time.sleep(SHORT_TIMEOUT)
+    assert client.read().startswith("IOERR") and client.read() == b"1"
 
 
 def flood_the_loop(node):
