@@ -112,7 +112,8 @@ void CircuitBreaker::EndProbe(Priority priority, uint64_t probe, ProbeResult res
   if (result == ProbeResult::kProvedNothing) return;
   if (result == ProbeResult::kSucceeded) {
     ++level.probes_passed;
-    level.limit_tenths += kSuccessTenths;
+    // A limit that refuses nobody must not grow, or it could not stop the next overload.
+    if (now_ms_ - level.refused_ms < options_.window_ms) level.limit_tenths += kSuccessTenths;
     return;
   }
   level.failed_ms = now_ms_;

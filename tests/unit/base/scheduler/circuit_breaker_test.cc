@@ -193,6 +193,16 @@ TEST(CircuitBreaker, TheLimitGrowsWithSuccessesAndShrinksWithFailures) {
   EXPECT_EQ(breaker.state(kLow), kOpen);
 }
 
+TEST(CircuitBreaker, TheLimitStopsGrowingOnceItRefusesNobody) {
+  CircuitBreaker breaker(Options());
+  OpenLow(breaker, 100);
+  for (int64_t now_ms = 600; now_ms < 60'000; now_ms += 10) {
+    const ProbeResult result = now_ms % 900 == 0 ? ProbeResult::kFailed : ProbeResult::kSucceeded;
+    breaker.EndProbe(kLow, breaker.Admit(kLow, true, now_ms).probe, result, now_ms);
+  }
+  EXPECT_LT(Probe(breaker, ProbeResult::kProvedNothing, 60'000), 20U);
+}
+
 TEST(CircuitBreaker, ClosesIfClientsLeaveWithoutAQueue) {
   CircuitBreaker breaker(Options());
   OpenLow(breaker, 100);
