@@ -1,6 +1,7 @@
 #include "request/batch_parser.h"
 
 #include <algorithm>
+#include <atomic>
 #include <memory>
 #include <span>
 #include <string_view>
@@ -54,6 +55,9 @@ MemoryQueue* LargeRequests() {
   static auto* const queue = new MemoryQueue(AwaitsOtherRequests);
   return queue;
 }
+
+// The sum of BatchParser::waiting_bytes_ in the process.
+std::atomic<size_t> all_waiting_bytes{0};
 
 // Detects HTTP requests. A web page can make a browser send them to this port, with commands in the
 // body.
@@ -165,8 +169,7 @@ bool BatchParser::ReservePartial(net::Connection& connection) {
   // Input that was read ahead is in memory already.
   const bool in_socket = connection.input().size() == arrived;
   if (in_socket && bytes > memory::Account::kSmallBytes &&
-      AwaitsTurn(connection, ClaimOf(bytes, parser_.args_held()))) {
-    if (!waits()) waits_since_ns_ = SystemClock().MonotonicNs();
+      AwaitsTurn(connection, ClaimOf(bytes, parser_.args_held())) && (waits() || BeginWait(held))) {
     memory_.Resize(0);  // Requests that wait must not hold each other up.
     return true;
   }
@@ -191,8 +194,21 @@ bool BatchParser::AwaitsTurn(net::Connection& connection, uint64_t bytes) {
   return !place_->admitted();
 }
 
+// Returns false if the beginnings of the waiting requests already take half of the free memory.
+bool BatchParser::BeginWait(size_t held_bytes) {
+  memory_.Resize(held_bytes);  // The account measures again after enough turnover.
+  const uint64_t capacity = memory::Account::OfProcess().Capacity();
+  if (all_waiting_bytes > std::max<uint64_t>(capacity, kAnnouncedBytesMax)) return false;
+  waiting_bytes_ = held_bytes;
+  all_waiting_bytes += held_bytes;
+  waits_since_ns_ = SystemClock().MonotonicNs();
+  return true;
+}
+
 void BatchParser::EndWait() {
-  if (waits()) waited_ns_ += SystemClock().MonotonicNs() - std::exchange(waits_since_ns_, 0);
+  if (!waits()) return;
+  waited_ns_ += SystemClock().MonotonicNs() - std::exchange(waits_since_ns_, 0);
+  all_waiting_bytes -= waiting_bytes_;
 }
 
 void BatchParser::Tick(int64_t now_ns) {

@@ -22,6 +22,7 @@ class BatchParser {
   // The arguments must outlive the parser.
   BatchParser(const keyspace::Keyspace* keyspace, SessionState* state, Stats* stats)
       : keyspace_(*keyspace), state_(*state), stats_(*stats) {}
+  ~BatchParser() { EndWait(); }
 
   // A batch of the priority `first` or below ends after one slice of estimated cost. One that
   // writes may take `write_ns`, so that a single connection can fill the log's window.
@@ -52,6 +53,7 @@ class BatchParser {
   bool ParseInput(net::Connection& connection, Requests& requests, const Slices& slices);
   bool ReservePartial(net::Connection& connection);
   bool AwaitsTurn(net::Connection& connection, uint64_t bytes);
+  bool BeginWait(size_t held_bytes);
   void EndWait();
   bool SkipInput(net::Connection& connection, Requests& requests);
   void Finish(net::Connection& connection, Requests& requests, size_t used);
@@ -64,6 +66,7 @@ class BatchParser {
   std::string protocol_error_;
   std::unique_ptr<MemoryQueue::Place> place_;  // Of the partial request, and later of its batch.
   int64_t waits_since_ns_ = 0;
+  size_t waiting_bytes_ = 0;  // The input that the waiting request holds without a reservation.
   int64_t waited_ns_ = 0;
   bool overdue_ = false;  // The partial request has had its turn, and Tick has ended it.
   bool failed_ = false;

@@ -1,5 +1,6 @@
 """Input that waits for memory: its order, its circuits, and what it never waits for."""
 import concurrent.futures
+import contextlib
 import socket
 import time
 
@@ -89,6 +90,17 @@ def test_an_open_circuit_reaches_the_clients_that_wait_unread(contained):
     ok(contained.command("CONFIG", "SET", "runtime.breaker.enabled", "yes"))
     assert writers[-1].read().startswith("TRYAGAIN")
     contained.command("FAULT.CLEAR")
+
+
+@pytest.mark.needs("root")
+def test_the_beginnings_of_waiting_requests_do_not_exhaust_the_container(contained):
+    beginning = encode("EXISTS", bytes(2 * MB))[:60_000]
+    operator = contained.client()
+    with contextlib.ExitStack() as stack:
+        for client in [stack.enter_context(contained.client()) for _ in range(5000)]:
+            client.send(beginning)
+            assert operator.command("PING") == "PONG"
+        assert int(info(operator, "memory")["mem_input_refusals"]) > 0
 
 
 def test_large_requests_go_by_priority_and_then_by_arrival(node):
