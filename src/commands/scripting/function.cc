@@ -20,6 +20,7 @@
 #include "commands/scripting/lua/watch.h"
 #include "commands/scripting/script_call.h"
 #include "commands/types/effects.h"
+#include "keyspace/growing_lock.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/rdb/format/codes.h"
 #include "keyspace/rdb/format/encoding.h"
@@ -286,6 +287,8 @@ void FunctionRestore(Context& ctx) {
 // kFunctionCommand instead, so that it reaches all shards.
 template <Handler kChange>
 void ChangeLibraries(Context& ctx) {
+  // No stripe hides the new functions, so their callers must wait for the rest of the transaction.
+  keyspace::GrowingLock::NoteMessage();
   if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
   if (ctx.session == nullptr)
     return ctx.reply.Error(

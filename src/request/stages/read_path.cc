@@ -288,6 +288,7 @@ void ReadPath::Run(Batch& batch, const Call& call, const AccessContext& access,
   CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
   Lookups lookups;
   Attempt(batch.session(), call, access, &lookups, deferred, reply);
+  if (keyspace::Conflicts(access)) return;  // A key whose value was not saved has seemed missing.
   Report(lookups);
   scope.Finish();
 }

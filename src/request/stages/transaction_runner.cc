@@ -16,6 +16,7 @@
 #include "engine/loop_role.h"
 #include "engine/thread_state.h"
 #include "engine/transaction_steps.h"
+#include "keyspace/scripts.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/watch.h"
 #include "raft/node/replay_cost.h"
@@ -226,14 +227,21 @@ std::optional<Step> TransactionRunner::AttemptReadOnly(Batch& batch, Request& re
   queued.NoteExpired(*keyspace_, access);
   if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
 
-  if (MayYield(may_block, request.tracked, conflicts) && MayRepeat(queued.queue))
-    lock.Allow(&access);
+  const bool yields = MayYield(may_block, request.tracked, conflicts) && MayRepeat(queued.queue);
+  if (yields) lock.Allow(&access);
+  // The applier saves neither functions nor the states of slots, and a script may meet both without
+  // locking a stripe. A transaction with a script needs all stripes.
+  const auto libraries = [this, may_call = yields && queued.Stripes().all()] {
+    return may_call ? keyspace_->scripts().Libraries() : std::vector<keyspace::LibraryRef>();
+  };
+  const std::vector<keyspace::LibraryRef> libraries_before = libraries();
   request.transaction = std::make_unique<engine::Transaction>(queued.Take());
   const size_t begin = batch.outcome.replies.size();
   const size_t parts = batch.outcome.deferred.parts();
   const Step step = batch.Answer(
       request, [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
-  if (!lock.conflicts()) return step;
+  const bool outdated = yields && (reads_->SlotsChanged(batch) || libraries() != libraries_before);
+  if (!lock.conflicts() && !outdated) return step;
   batch.outcome.replies.resize(begin);
   batch.outcome.deferred.TakeBack(parts);
   request.state = RequestState::kWaiting;

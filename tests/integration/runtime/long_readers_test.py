@@ -224,6 +224,41 @@ def test_a_read_of_what_was_not_saved_is_repeated_and_ends(node, change, in_tran
 
     with repeating(node, lambda client, _: client.command(*change), read) as rounds:
         wait_until("both have made progress", lambda: min(rounds) >= 8)
+    if change[0] == "APPEND":
+        assert int(info(node, "stats")["keyspace_misses"]) == 0
+
+
+def load_version(version):
+    """The function `versions` returns its own version, and that of the data."""
+    return ("FUNCTION", "LOAD", "REPLACE", f"""#!lua name=versioned
+        redis.register_function{{function_name='versions', flags={{'no-writes'}},
+            callback=function(keys) return {{{version}, tonumber(redis.call('get', keys[1]))}} end}}""")
+
+
+def test_a_long_transaction_sees_functions_and_keys_of_one_moment(node, client):
+    def upgrade(client, n):
+        assert client.pipeline(in_multi(load_version(n), ("SET", "version", n)))[-1][-1] == "OK"
+
+    def read(client, _):
+        commands = in_multi(("EVAL_RO", "for i = 1, 500000 do end", 0), ("FCALL_RO", "versions", 1, "version"))
+        of_function, of_data = client.pipeline(commands)[-1][-1]
+        assert of_function == of_data
+
+    upgrade(client, 0)
+    with repeating(node, upgrade, read) as rounds:
+        wait_until("both have made progress", lambda: min(rounds) >= 8)
+
+
+def test_a_new_function_waits_for_the_script_of_its_transaction(node, client):
+    client.pipeline([load_version(1), ("MSET", "version", 1)])
+    script = "redis.call('set', 'a', 1) redis.call('set', 'held', 1) redis.call('set', 'version', 2)"
+    with node.client() as writer, node.client() as reader:
+        with held_stripe(node, "held"):
+            send(writer, in_multi(load_version(2), ("EVAL", script, 0)))
+            wait_until("the script has written", lambda: calls(node, "set") == 1)
+            reader.send(encode("FCALL_RO", "versions", 1, "version"))
+            assert unanswered(reader)
+        assert reader.read() == [2, 2]
 
 
 WAITERS = {
