@@ -180,6 +180,13 @@ WorkerPool::LongWait::~LongWait() {
   Impl::current->DropSubstitute();
 }
 
+void WorkerPool::AwaitDisk(FunctionRef<void()> read) {
+  if (Impl::current == nullptr) return read();
+  Impl::current->channel->BeginLongWait();
+  read();
+  Impl::current->channel->EndLongWait();
+}
+
 // Joins the threads that have exited.
 void WorkerPool::Impl::Reap() {
   std::list<Worker> gone;

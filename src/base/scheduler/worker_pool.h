@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/scheduler/priority_channel.h"
 #include "base/status.h"
 
@@ -42,6 +43,10 @@ class WorkerPool {
    private:
     bool added_ = false;
   };
+
+  // Calls `read`, which waits for a disk. If the thread is a worker, its task meanwhile does not
+  // count toward ChannelOptions::low_running_max, because it needs no core.
+  static void AwaitDisk(FunctionRef<void()> read);
 
   // The channel must outlive the pool. Threads are named "<name>-<n>", with n counting up from 0.
   WorkerPool(PriorityChannel* channel, std::string name);

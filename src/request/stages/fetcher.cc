@@ -4,6 +4,7 @@
 #include <string>
 
 #include "base/memory_account.h"
+#include "base/scheduler/worker_pool.h"
 #include "engine/errors.h"
 #include "engine/lookahead.h"
 #include "engine/thread_state.h"
@@ -39,7 +40,13 @@ std::optional<Step> Fetcher::Fetch(Batch& batch, const Request& request) {
   for (size_t i = batch.pass.next + 1; i < batch.requests.size() && !fetch.full(); ++i)
     fetch.AddCall(batch.requests[i].command, batch.ArgsOf(batch.requests[i]), request.db);
   room.Resize(std::min(fetch.CountBytes(), engine::CallFetch::BytesMax()));
-  fetch.Run();
+  // Low stays within its workers, which also spares the disk. Nobody has asked that of a heavy
+  // user.
+  if (batch.priority() == scheduler::Priority::kHeavy) {
+    scheduler::WorkerPool::AwaitDisk([&fetch] { fetch.Run(); });
+  } else {
+    fetch.Run();
+  }
   return std::nullopt;
 }
 

@@ -60,6 +60,25 @@ TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
   pool.Stop();
 }
 
+TEST(WorkerPool, HeavyTasksAwaitTheDiskInParallel) {
+  constexpr int kThreads = 4;
+  PriorityChannel channel({.low_running_max = 1});
+  WorkerPool pool(&channel, "pool");
+  pool.Resize(kThreads);
+  std::atomic<int> reading{0};
+  std::latch proceed(1);
+  Call task([&] {
+    WorkerPool::AwaitDisk([&] {
+      ++reading;
+      proceed.wait();
+    });
+  });
+  for (int i = 0; i < kThreads; ++i) channel.Push(&task, Priority::kHeavy);
+  EXPECT_TRUE(Eventually([&] { return reading == kThreads; }));
+  proceed.count_down();
+  pool.Stop();
+}
+
 TEST(WorkerPool, LeavingThreadFinishesItsTask) {
   PriorityChannel channel;
   WorkerPool pool(&channel, "pool");
