@@ -89,7 +89,7 @@ void UserShares::OnPassEnded(const UserMeter& meter, const Batch& batch, int64_t
 // A flood must not return to Normal while a lighter user still waits behind its backlog.
 void UserShares::OnWaiting(const UserMeter& meter, const Batch& batch, int64_t now_ns) {
   if (!meter.account()->noticed.load(std::memory_order_relaxed) && CompetesForShare(batch.requests))
-    NoteRequest(meter.account(), now_ns);
+    NoteRequest(meter.account(), now_ns, /*waits=*/true);
 }
 
 void UserShares::OnReplayed(const engine::Applier::UserWrites& writes) {
@@ -117,10 +117,10 @@ UserShares::Share& UserShares::ShareOf(const UserAccountRef& account) {
 }
 
 // Decides at once, so that even a user's first request finds Normal's circuits closed.
-void UserShares::NoteRequest(const UserAccountRef& account, int64_t now_ns) {
+void UserShares::NoteRequest(const UserAccountRef& account, int64_t now_ns, bool waits) {
   MutexLock lock(mu_);
-  account->noticed = true;
-  if (rule_.OnRequest(ShareOf(account).user, now_ns)) Publish(now_ns);
+  if (account->noticed.exchange(true)) return;
+  if (rule_.OnRequest(ShareOf(account).user, now_ns, waits)) Publish(now_ns);
 }
 
 void UserShares::OnTold(const std::vector<std::string>& names) {
@@ -186,7 +186,7 @@ void UserShares::Tick(const net::LoopPool& loops, bool enabled, int64_t now_ns) 
                  now_ns);
     Publish(now_ns);
     for (const auto& [account, share] : shares_) {
-      if (enabled && rule_.StepsBack(share.user, now_ns) && now_ns < share.replayed_until_ns)
+      if (StaysBack(share, now_ns) && now_ns < share.replayed_until_ns)
         told.push_back(account->name);
     }
   }
@@ -194,14 +194,22 @@ void UserShares::Tick(const net::LoopPool& loops, bool enabled, int64_t now_ns) 
     parts_.peers.NotifyAll(kHeavyUsers, told);
 }
 
+bool UserShares::StaysBack(const Share& share, int64_t now_ns) const {
+  return enabled_ && rule_.StepsBack(share.user, now_ns + ShareRule::kHoldNs);
+}
+
 void UserShares::Publish(int64_t now_ns) {
   bool any_new = false;
-  for (const auto& [account, share] : shares_) {
-    const bool heavy =
-        enabled_ && (rule_.StepsBack(share.user, now_ns) || now_ns < share.told_until_ns);
-    if (account->steps_back == heavy) continue;
-    share.account->steps_back = heavy;
-    any_new |= heavy;
+  for (auto& [account, share] : shares_) {
+    const bool told = now_ns < share.told_until_ns;
+    const bool heavy = enabled_ && (told || rule_.StepsBack(share.user, now_ns));
+    if (account->steps_back != heavy) {
+      share.account->steps_back = heavy;
+      any_new |= heavy;
+    }
+    // Otherwise each health check would add two lines.
+    if (share.logged == heavy || (heavy && !told && !StaysBack(share, now_ns))) continue;
+    share.logged = heavy;
     KIWI_LOG(kInfo, "{} user=\"{}\"",
              heavy ? "a user takes more than its share, and steps back to priority heavy"
                    : "a user has returned to priority normal",

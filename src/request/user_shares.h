@@ -63,15 +63,19 @@ class UserShares {
     uint64_t replayed_ns = 0;       // The replayed part of sampled.load_ns.
     int64_t replayed_until_ns = 0;  // Until then, the user counts as a writer of other nodes.
     int64_t told_until_ns = 0;      // Until then, another node wants the user to step back.
+    bool logged = false;            // The server's log says that the user has stepped back.
   };
 
   Share& ShareOf(const UserAccountRef& account) KIWI_REQUIRES(mu_);
-  void NoteRequest(const UserAccountRef& account, int64_t now_ns) KIWI_EXCLUDES(mu_);
+  void NoteRequest(const UserAccountRef& account, int64_t now_ns, bool waits = false)
+      KIWI_EXCLUDES(mu_);
   void OnTold(const std::vector<std::string>& names) KIWI_EXCLUDES(mu_);
   // Charges the users for the time since the last sample, and returns their total.
   UserUsage Charge(int64_t now_ns) KIWI_REQUIRES(mu_);
   // Returns the busy time of the busiest loop since the last call.
   int64_t SampleLoops(const net::LoopPool& loops);
+  // Returns true if this node's own verdict holds for longer than a rare request makes it.
+  bool StaysBack(const Share& share, int64_t now_ns) const KIWI_REQUIRES(mu_);
   void Publish(int64_t now_ns) KIWI_REQUIRES(mu_);
 
   const Parts parts_;

@@ -15,6 +15,9 @@ constexpr double kBusyPeriodNs = 200e6;
 constexpr double kLoadPeriodNs = 400e6;
 constexpr int64_t kRelapseNs = 1'000'000'000;
 constexpr int64_t kHoldNsMax = 16 * ShareRule::kHoldNs;
+// The contention after a lone request, and what each further sample with a request adds to it.
+constexpr int64_t kContentionNsMin = 200'000'000;
+constexpr int64_t kContentionStepNs = 1'000'000'000;
 
 }  // namespace
 
@@ -26,6 +29,7 @@ void ShareRule::Sample(std::span<User* const> users, const Node& node, int64_t n
   };
   average(busy_, node.busy, kBusyPeriodNs);
   if (busy_ >= kSaturatedBusy / 2 || node.shedding) busy_until_ns_ = now_ns + kHoldNs;
+  shedding_ = node.shedding;
   double top_load = kTopLoadMin;
   for (User* const user : users) {
     const auto used_ns = static_cast<double>(std::exchange(user->used_ns_, 0));
@@ -57,10 +61,14 @@ void ShareRule::Judge(User& user, double top_load, const Node& node, int64_t now
   user.until_ns_ = now_ns;
 }
 
-bool ShareRule::OnRequest(User& user, int64_t now_ns) {
+bool ShareRule::OnRequest(User& user, int64_t now_ns, bool waits) {
   if (!any_dominant_ || user.dominant_) return false;
-  user.contends_until_ns_ = now_ns + kContentionNs;
-  return std::exchange(contended_until_ns_, user.contends_until_ns_) <= now_ns;
+  const int64_t least_ns = waits || shedding_ ? kContentionNs : kContentionNsMin;
+  user.contends_until_ns_ = std::clamp(user.contends_until_ns_ + kContentionStepNs,
+                                       now_ns + least_ns, now_ns + kContentionNs);
+  const bool begins = contended_until_ns_ <= now_ns;
+  contended_until_ns_ = std::max(contended_until_ns_, user.contends_until_ns_);
+  return begins;
 }
 
 }  // namespace kiwi::scheduler

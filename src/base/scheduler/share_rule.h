@@ -2,8 +2,12 @@
 // (docs/decisions/053-one-order-per-priority.md). It has no clock and no threads.
 //
 // A user becomes *dominant* if the node is saturated and the user's recent load is at least half of
-// the largest. Dominant users step back for kContentionNs after each request of a user who is not
-// dominant. So a sole application never steps back, nor do applications of similar weight.
+// the largest. Dominant users step back after each request of a user who is not dominant. So a sole
+// application never steps back, nor do applications of similar weight.
+//
+// Stepping back costs throughput, so a rare request, such as a health check, has that effect only
+// for a moment. The time grows to kContentionNs for a user who sends more than one request a second
+// or keeps waiting, and while circuits refuse requests.
 //
 // Stepping back lowers both the user's load and the node's, so the thresholds for staying dominant
 // are half of those for becoming so, and must be missed for kHoldNs. The hold doubles for a user
@@ -47,8 +51,9 @@ class ShareRule {
 
   // Judges all users by what they were charged. Call this about ten times a second.
   void Sample(std::span<User* const> users, const Node& node, int64_t now_ns);
-  // Notes that the user has a request for data. Returns true if that makes users step back.
-  bool OnRequest(User& user, int64_t now_ns);
+  // Notes that the user has a request for data. Call this at most once per user and sample. Returns
+  // true if that makes users step back. `waits` says that the request is stuck in a queue.
+  bool OnRequest(User& user, int64_t now_ns, bool waits = false);
   bool StepsBack(const User& user, int64_t now_ns) const {
     return user.dominant_ && now_ns < contended_until_ns_;
   }
@@ -61,6 +66,7 @@ class ShareRule {
   int64_t busy_until_ns_ = 0;       // From this time on, the node has been calm for kHoldNs.
   int64_t contended_until_ns_ = 0;  // The latest User::contends_until_ns_.
   bool any_dominant_ = false;
+  bool shedding_ = false;
 };
 
 }  // namespace kiwi::scheduler

@@ -243,6 +243,23 @@ def test_monitoring_and_other_priorities_make_nobody_step_back(node):
                    lambda: (exporter.command("GET", "k"), "heavy=1" in str(info(exporter, "userstats")))[1])
 
 
+def test_a_health_check_holds_a_busy_user_back_only_for_a_moment(node):
+    add_users(node, "job", "check")
+    check = login(node, "check")
+
+    def is_heavy():
+        return "heavy=1" in str(info(check, "userstats"))
+
+    def returns_soon():
+        wait_until("the user runs at normal", lambda: not is_heavy())
+        wait_until("a check makes it step back", lambda: (ok(check.command("SET", "health", 1)), is_heavy())[1])
+        time.sleep(2)  # A steady user would be remembered for five seconds.
+        return not is_heavy()
+
+    with flood([node], "job", connections=4):
+        wait_until("it has returned before the next check", returns_soon, 40)
+
+
 @pytest.mark.parametrize("options, rules", [({}, ["priority=high"]), ({"runtime.priority.enabled": "no"}, [])],
                          ids=["high-user", "priorities-off"])
 def test_the_operator_has_the_last_word(start_node, options, rules):
@@ -296,7 +313,8 @@ def test_a_flood_stays_back_while_a_lighter_user_waits(start_node):
         def flood_is_heavy():
             return "heavy=1" in str(info(operator, "userstats"))
 
-        wait_until("it steps back", lambda: (shop.command("GET", "cart"), flood_is_heavy())[1])
+        wait_until("it steps back for a steady user",
+                   lambda: (shop.command("GET", "cart"), "steps back" in node.log.read_text())[1])
         shop.send(encode("SORT", "list", "BY", "weight*"))
         until = time.monotonic() + 6  # Longer than a request is remembered.
         while time.monotonic() < until:

@@ -9,7 +9,7 @@
 namespace kiwi::scheduler {
 namespace {
 
-class ShareRuleTest : public testing::Test {
+class ShareRuleTest : public ::testing::Test {
  protected:
   using Loads = std::array<double, 3>;  // In cores. A user with the load 0 sends nothing.
 
@@ -59,6 +59,44 @@ TEST_F(ShareRuleTest, TheFirstRequestOfAnotherUserDecidesAtOnce) {
   Run(10, {1, 0, 0});
   EXPECT_TRUE(rule_.OnRequest(users_[1], now_ns_));
   EXPECT_TRUE(rule_.StepsBack(users_[0], now_ns_));
+}
+
+TEST_F(ShareRuleTest, ARareRequestCostsABusyUserOnlyAMoment) {
+  Run(10, {1, 0, 0});
+  for (int check = 0; check < 20; ++check) {
+    EXPECT_EQ(Run(1, {1, 0.001, 0}), "a");
+    EXPECT_EQ(Run(2, {1, 0, 0}), "");
+    Run(17, {1, 0, 0});
+  }
+}
+
+TEST_F(ShareRuleTest, TwoRequestsASecondKeepAFloodBack) {
+  Run(10, {1, 0, 0});
+  for (int request = 0; request < 20; ++request) {
+    Run(1, {1, 0.001, 0});
+    EXPECT_EQ(Run(4, {1, 0, 0}), request == 0 ? "" : "a");
+  }
+  EXPECT_EQ(changes_, 3);
+}
+
+TEST_F(ShareRuleTest, ASteadyUserIsRememberedForFiveSecondsWhateverARareOneDoes) {
+  Run(20, {1, 0.001, 0});
+  Run(1, {1, 0, 0.001});
+  EXPECT_TRUE(rule_.StepsBack(users_[0], now_ns_ + ShareRule::kHoldNs));
+  EXPECT_EQ(Run(48, {1, 0, 0}), "a");
+  EXPECT_EQ(Run(1, {1, 0, 0}), "");
+}
+
+TEST_F(ShareRuleTest, OneRequestIsEnoughIfItIsStuck) {
+  Run(10, {1, 0, 0});
+  rule_.OnRequest(users_[1], now_ns_, /*waits=*/true);
+  EXPECT_EQ(Run(49, {1, 0, 0}), "a");
+  EXPECT_EQ(Run(1, {1, 0, 0}), "");
+}
+
+TEST_F(ShareRuleTest, OneRequestIsEnoughWhileCircuitsRefuse) {
+  Run(10, {1, 0, 0});
+  Run(1, {1, 0.001, 0}, /*other_work=*/0, /*shedding=*/true);
   EXPECT_EQ(Run(49, {1, 0, 0}), "a");
   EXPECT_EQ(Run(1, {1, 0, 0}), "");
 }
