@@ -8,11 +8,11 @@ which asks for INFO and the like four times a second.
 Kiwi has its default options, so it syncs every write; Valkey stores nothing.
 In each round the servers take turns, each newly started, and no other server runs meanwhile.
 
-A full run takes about two hours, and writes its plots into docs/performance. Any other run writes them into
-build/bench, unless --output names another folder. The figures are saved in build/bench/isolation.json, or as --save
-says. A missed target is no failure. This run of the main targets takes about 4 minutes:
+A full run has one round and takes about 25 minutes. It writes its plots into docs/performance. Any other run writes
+them into build/bench, unless --output names another folder. The figures are saved in build/bench/isolation.json, or as
+--save says. A missed target is no failure. This run of the main targets takes about 3 minutes:
 
-  make bench-isolation ARGS="--setups one,follower --floods set-pipe,sort,scripts --modes old,kiwi,low --rounds 1 \\
+  make bench-isolation ARGS="--setups one,follower --floods set-pipe,sort,scripts --modes old,kiwi,low \\
                              --against OLD_BINARY"
 """
 import argparse
@@ -393,8 +393,8 @@ def parse_arguments():
     add_choice(parser, "--floods", FLOODS)
     add_choice(parser, "--setups", SETUPS)
     add_choice(parser, "--modes", MODES)
-    add("--seconds", type=float, default=10, help="the duration of each turn; a p99 needs 1,000 requests, or 5 s")
-    add("--rounds", type=int, default=3)
+    add("--seconds", type=float, default=5, help="the duration of each turn; a p99 needs 1,000 requests, or 5 s")
+    add("--rounds", type=int, default=1)
     add("--dir", help="the folder for the servers' data (default: the temporary folder)")
     add("--save", type=pathlib.Path, default=BUILD / "isolation.json", metavar="JSON")
     add("--output", type=pathlib.Path, help="the folder for the plots")
