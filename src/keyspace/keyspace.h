@@ -103,14 +103,14 @@ struct HashedKey {
   uint16_t slot = 0;
 };
 
-// The time and context of a command. A write uses the time of its own log entry. A read uses the
-// time of the last entry that it may see.
 // The ACL rule apply-work-limit of a user. Both fields are 0 for a user without that rule.
 struct UserWorkLimit {
   int64_t work = 0;
   uint64_t user = 0;  // A hash of the user's name.
 };
 
+// The time and context of a command. A write uses the time of its own log entry. A read uses the
+// time of the last entry that it may see.
 struct AccessContext {
   int64_t now_ms = 0;            // replicated clock
   int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock

@@ -188,7 +188,6 @@ class SessionState final : public commands::SessionView {
   // Returns true if CLIENT REPLY suppresses the reply to the current request. Call this once per
   // request, because it counts the requests that SKIP suppresses.
   bool DropsReply();
-  void DropAllReplies() { reply_off_ = true; }
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
   // Checks the total size of the replies to one EXEC or one applied pass, which are produced all at
   // once without waiting for the client to read. Returns false if they exceed a limit, or do not
