@@ -140,6 +140,18 @@ def test_a_leak_through_scripts_that_a_full_database_admits_is_bounded(start_nod
     assert run(node, 1, [("EVAL", "return redis.call('ZCARD', 0)", 0), ("DEL", *range(30)), calls[-1]]) == [1, 30, 1]
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_one_script_adds_no_more_than_the_limit_of_its_database(start_cluster, in_transaction):
+    cluster = start_cluster(LIMITED | STEADY | {"maxmemory": "20mb"})
+    node = cluster.wait_serving() and cluster.followers()[0]
+    leak = ("EVAL", "for i = 1, 1e9 do redis.call('SET', i, ARGV[1]) end", 0, VALUE)
+    reply = run(node, 1, [("MULTI",), leak, ("EXEC",)])[-1][0] if in_transaction else run(node, 1, [leak])[0]
+    assert "exceed" in error_of(reply)
+    assert 0.9 * MB < node.command("DBSIZE", db=1) * len(VALUE) < 1.1 * MB
+    ok(node.command("SET", "other", VALUE))
+    wait_equal(cluster.servers)
+
+
 def test_a_lower_limit_evicts_without_a_write_and_survives_a_restart(start_node):
     node = start_node({"maxmemory-policy": "volatile-ttl"})
     for db in 0, 1:
