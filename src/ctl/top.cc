@@ -118,6 +118,9 @@ bool IsComplete(const Json& report) {
 Status ShowTop(const ClusterClientOptions& options, Clock* clock) try {
   const bool live = isatty(STDOUT_FILENO) != 0 && !JsonEnabled();
   const runtime::Deadline deadline = runtime::System().After(options.timeout_ms * 1ms);
+  // The figures of other members reach a report in three steps of a second. If somebody has asked
+  // before, the first reports are complete, but predate this call.
+  const runtime::Deadline fresh = runtime::System().After(3s);
   // Stay with one node, because behind a load balancer each connection would begin another scan.
   std::unique_ptr<Client> node;
   for (;; runtime::Pause(live ? 1000ms : 200ms)) {
@@ -130,7 +133,7 @@ Status ShowTop(const ClusterClientOptions& options, Clock* clock) try {
     const Json report = Json::parse(reply->text);
     if (live) {
       PrintLine("\x1b[H\x1b[2J" + DescribeTopOnScreen(report));
-    } else if (IsComplete(report) || deadline.expired()) {
+    } else if ((IsComplete(report) && fresh.expired()) || deadline.expired()) {
       Print(DescribeTop(report, SIZE_MAX), report);
       return {};
     }

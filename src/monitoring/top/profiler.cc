@@ -80,7 +80,6 @@ void Profiler::Run() {
 runtime::Duration Profiler::Scan() {
   constexpr int64_t kSliceNs = 2'000'000;
   constexpr int kPausePerSlice = 24;
-  constexpr int64_t kRescanNs = 10 * kSecondNs;
   const int64_t begin_ns = local_.clock->MonotonicNs();
   if (!Wanted(kShard)) {
     scan_.reset();
@@ -93,7 +92,7 @@ runtime::Duration Profiler::Scan() {
   while (!scan_->done() && local_.clock->MonotonicNs() - begin_ns < kSliceNs) scan_->Step();
   if (scan_->done()) {
     finished_scan_ = std::exchange(scan_, std::nullopt);
-    next_scan_ns_ = begin_ns + kRescanNs;
+    next_scan_ns_ = begin_ns + kSecondNs;
   }
   return kSliceNs * kPausePerSlice * 1ns;
 }

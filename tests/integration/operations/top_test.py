@@ -46,6 +46,18 @@ def names(rows):
     return [row["name"] for row in rows]
 
 
+def test_a_second_report_does_not_repeat_the_first(start_cluster):
+    cluster = start_cluster(STEADY)
+    leader, (asked, other) = cluster.wait_serving(), cluster.followers()
+    ok(leader.command("ACL", "SETUSER", "shop", "on", ">secret", "+@all", "~*"))
+    assert top(asked)["memory"]["keys"] == 0
+    with other.client() as client:
+        assert client.pipeline([("AUTH", "shop", "secret"), ("SET", "key", 1)]) == ["OK", "OK"]
+        report = top(asked)
+    assert report["memory"]["keys"] == 1
+    assert [row["connections"] for row in report["users"] if row["name"] == "shop"] == [1]
+
+
 def test_top_sees_the_calls_of_all_members(start_cluster):
     cluster = start_cluster(STEADY)
     leader, (asked, busy) = cluster.wait_serving(), cluster.followers()
@@ -53,7 +65,7 @@ def test_top_sees_the_calls_of_all_members(start_cluster):
         client.pipeline([("SET", f"app:session:{i}", "x" * 1000, "EX", 9999) for i in range(2000)])
         client.pipeline([("SET", f"user:{i}:cart", "x" * 400) for i in range(1000)])
         client.pipeline([("SELECT", 3), ("SET", "large\x1b", "x" * 1_200_000), ("DEBUG", "SLEEP", 0.3)])
-    # The asked node scans its own keys once in ten seconds, so it must have them all beforehand.
+    # The asked node scans its own keys, so it must have them all beforehand.
     ok(leader.command("SET", "warm", 1))
     keys = asked.command("DBSIZE") + 1
     with repeating(busy, *[("GET", "hot")] * 20, ("SET", "warm", 1)):
