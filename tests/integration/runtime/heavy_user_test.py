@@ -189,14 +189,31 @@ def test_a_flood_steps_back_and_returns(node):
     await_heavy(node, set(), lambda: (shop.command("GET", "cart"), idle.command("GET", "cart")))
 
 
-@pytest.mark.parametrize("commands", [[("INCR", "job")] * 1000, [("SORT", "list", "LIMIT", 0, 1)],
-                                      [("SET", "large", "x" * 500_000)], [("EVAL_RO", "for i = 1, 300000 do end", 0)]],
-                         ids=["pipelines", "sort", "large-values", "read-scripts"])
+@pytest.mark.parametrize("commands", [[("SORT", "list", "LIMIT", 0, 1)], [("SET", "large", "x" * 500_000)],
+                                      [("EVAL_RO", "for i = 1, 300000 do end", 0)]],
+                         ids=["sort", "large-values", "read-scripts"])
 def test_each_kind_of_flood_is_recognised_even_from_the_default_user(node, commands):
     add_users(node, "shop")
     node.command("RPUSH", "list", *range(20000, 0, -1))
     shop = login(node, "shop")
     with flood([node], "default", commands, connections=8):
+        await_heavy(node, {"default"}, lambda: shop.command("GET", "cart"))
+
+
+def test_a_flood_of_pipelines_is_recognised(node):
+    add_users(node, "shop")
+    shop, clients = login(node, "shop"), [node.client() for _ in range(8)]
+    # Python would be slower than the node if it encoded each command and parsed each reply.
+    depth, counts = 5000, [0] * len(clients)
+    silent = encode("CLIENT", "REPLY", "OFF") + encode("INCR", "job") * depth + encode("CLIENT", "REPLY", "ON")
+
+    def step(i):
+        clients[i].send(silent + encode("INCR", "job"))
+        assert clients[i].read() == "OK"
+        before, counts[i] = counts[i], clients[i].read()
+        assert counts[i] > before + depth
+
+    with in_threads(len(clients), step):
         await_heavy(node, {"default"}, lambda: shop.command("GET", "cart"))
 
 
