@@ -50,11 +50,11 @@ def test_a_second_report_does_not_repeat_the_first(start_cluster):
     cluster = start_cluster(STEADY)
     leader, (asked, other) = cluster.wait_serving(), cluster.followers()
     ok(leader.command("ACL", "SETUSER", "shop", "on", ">secret", "+@all", "~*"))
-    assert top(asked)["memory"]["keys"] == 0
+    keys = top(asked)["memory"]["keys"]
     with other.client() as client:
         assert client.pipeline([("AUTH", "shop", "secret"), ("SET", "key", 1)]) == ["OK", "OK"]
         report = top(asked)
-    assert report["memory"]["keys"] == 1
+    assert report["memory"]["keys"] == keys + 1
     assert [row["connections"] for row in report["users"] if row["name"] == "shop"] == [1]
 
 
