@@ -23,7 +23,7 @@ QUEUED_MAX = int(os.environ.get("QUEUED_MAX", 10))
 PAUSE_SECONDS = 0.05
 # The settings with which docs/guides/clients.md lets a worker survive a broken connection.
 ADVISED = "ADVISED" in os.environ
-RETRY = {"retry": Retry(ConstantBackoff(1), 60)} if ADVISED else {}
+RETRY = {"retry": Retry(ConstantBackoff(1), 60), "retry_on_error": [OSError]} if ADVISED else {}
 
 
 def note(name, line):
