@@ -175,12 +175,11 @@ docs-manifests: ## generate the Kubernetes manifests (needs micromamba)
 	@deps/kubernetes.sh
 	@$(PYTHON) tests/deploy/kubernetes/manifests.py
 
-docs-pictures: test-deps programs ## draw docs/grafana/*.png and docs/status-page.png
-	@deps/install.sh docs browser
+docs-pictures: test-deps programs ## draw docs/status-page.png
+	@deps/install.sh browser
 	@$(PYTHON) tests/integration/monitoring/draw_status_page.py
-	@$(PYTHON) tests/integration/monitoring/draw_dashboards.py --server $(SERVER) $(ARGS)
 
-### Benchmarks, most of which update docs/performance*.md (ARGS=--help)
+### Benchmarks, some of which update docs/performance.md (ARGS=--help)
 
 BUILD_BENCH = deps/install.sh bench && $(CONFIGURE) default -DKIWI_BENCHMARKS=ON && $(NINJA) build
 BENCH = $(PYTHON) tests/bench
