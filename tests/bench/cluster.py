@@ -5,14 +5,13 @@ SET throughput and latency at 50 connections, 64-byte values, pipeline 1 and 16;
 before it is acknowledged (raft.fsync always; etcd's default; appendfsync always, one master and two
 replicas, WAIT 1 after each pipeline). All nine processes are up, only one cluster is driven at a time;
 the order changes from round to round. Then the time without service: after kill -9 of Kiwi's leader,
-and at a graceful transfer. The tables of docs/performance-details.md are rewritten.
+and at a graceful transfer. A full run updates docs/performance.md and its data file.
 """
 import argparse
 import json
 import os
 import pathlib
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,7 @@ import threading
 import time
 import urllib.request
 
+import page
 import report
 from testing import paths
 from testing.cluster import Cluster
@@ -33,10 +33,10 @@ DEPTHS = (1, 16)
 SYSTEMS = ("kiwi", "redis", "etcd")
 # The targets: Kiwi's rate divided by the other system's, by pipeline depth.
 TARGETS = {("etcd", 1): 6.0, ("etcd", 16): 15.0, ("redis", 1): 1.6, ("redis", 16): 2.5}
-# Time without service: median and worst.
-KILL_SECONDS_WANTED = (0.6, 0.8)
-TRANSFER_SECONDS_WANTED = (0.05, 0.05)
-BEGIN, END = "<!-- cluster figures begin -->", "<!-- cluster figures end -->"
+# The targets for the time without service, in ms: median and worst.
+GAPS_WANTED = {"kill": (page.KILL, 600, 800), "transfer": (page.TRANSFER, 50, 50)}
+NAMES = {"kiwi": "Kiwi", "redis": "Valkey", "etcd": "etcd"}
+PEERS = "Valkey 8.1 and etcd 3.4"
 
 
 class KiwiCluster:
@@ -237,44 +237,27 @@ def pauses(args, folder):
 
 
 def gap_rows(gaps):
-    rows = ["| time without service (Kiwi, default timeouts) | times | median | worst | wanted | reached |",
-            "|---|---:|---:|---:|---:|---|"]
-    for what, key, wanted in (("kill -9 of the leader", "kill", KILL_SECONDS_WANTED),
-                              ("graceful transfer", "transfer", TRANSFER_SECONDS_WANTED)):
+    out = []
+    for key, (case, usual, worst) in GAPS_WANTED.items():
         if times := gaps[key]:
-            got = statistics.median(times), max(times)
-            ms = [f"{seconds * 1e3:.0f} ms" for seconds in (*got, *wanted)]
-            rows.append(f"| {what} | {len(times)} | {ms[0]} | {ms[1]} | {ms[2]}, at worst {ms[3]} | "
-                        f"{report.verdict(got[0] <= wanted[0] and got[1] <= wanted[1])} |")
-    return rows
+            out += [page.Row(case, "", "times", str(len(times))),
+                    page.measured(case, "Kiwi", "median, ms", times, 1e-3, 0, at_most=usual),
+                    page.measured(case, "Kiwi", "worst, ms", [max(times)], 1e-3, 0, at_most=worst)]
+    return out
 
 
-def tables(figures, gaps, args, load):
-    def cell(parts, key, scale=1.0, digits=1):
-        return report.cell([p[key] for p in parts], scale, digits)
-    out = [f"Machine: {report.machine()}.",
-           f"Runs: {args.rounds} rounds of {args.seconds:g} s, {time.strftime('%Y-%m-%d')}, "
-           "load average before the run "
-           f"{load:.1f} (a quiet machine has less than 0.5).", "",
-           "| three nodes, SET, 50 connections | pipeline | thousand a second | p50 ms | p99 ms | Kiwi's rate : this, "
-           "by rounds | wanted | reached |",
-           "|---|---:|---:|---:|---:|---:|---:|---|"]
-    label = {"kiwi": "Kiwi, fsync always", "redis": "valkey-server 8.1, appendfsync always, WAIT 1", "etcd": "etcd 3.4"}
+def rate_rows(figures):
+    out = []
     for depth in DEPTHS:
         for name in figures:
-            parts = figures[name][depth]
-            row = (f"| {label[name]} | {depth} | {cell(parts, 'rate', 1e3)} | {cell(parts, 'p50_ms', 1, 2)} | "
-                   f"{cell(parts, 'p99_ms', 1, 2)} |")
-            if name == "kiwi":
-                out.append(row + " | | |")
-                continue
-            ratios = [k["rate"] / o["rate"] for k, o in zip(figures["kiwi"][depth], parts)]
-            wanted = TARGETS[(name, depth)]
-            out.append(f"{row} {report.cell(ratios, 1, 2)} | {wanted:g} | "
-                       f"{report.verdict(statistics.median(ratios) >= wanted)} |")
-    if gaps:
-        out += ["", *gap_rows(gaps)]
-    return "\n".join(out) + "\n"
+            parts, where = figures[name][depth], (f"pipeline {depth}", NAMES[name])
+            out += [page.measured(*where, page.RATE, [part["rate"] for part in parts], 1e3),
+                    *(page.measured(*where, f"{p}, ms", [part[f"{p}_ms"] for part in parts], 1, 2)
+                      for p in ("p50", "p99"))]
+            if name != "kiwi" and "kiwi" in figures:
+                out.append(page.measured(*where, page.RATIO, report.ratios(figures["kiwi"][depth], parts), 1, 2,
+                                         at_least=TARGETS[name, depth]))
+    return out
 
 
 def main():
@@ -301,12 +284,11 @@ def main():
         gaps = pauses(args, folder) if args.kills and args.kiwi_nodes > 1 else None
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    text = tables(figures, gaps, args, load) if "kiwi" in figures else "\n".join(gap_rows(gaps)) if gaps else ""
-    print("\n" + text)
+    rows = [*report.conditions(args.kiwi_binary, load, f"{args.rounds} rounds of {args.seconds:g} s", PEERS),
+            *rate_rows(figures), *(gap_rows(gaps) if gaps else ())]
+    print(page.for_terminal(rows))
     if not args.quick and args.kiwi_nodes > 1 and set(SYSTEMS) == set(figures) and gaps:
-        document = paths.ROOT / "docs" / "performance-details.md"
-        head, rest = document.read_text().split(BEGIN)
-        document.write_text(f"{head}{BEGIN}\n{text}{END}{rest.split(END)[1]}")
+        page.publish("cluster", rows)
     return 0
 
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
+"""`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and updates docs/performance.md.
 
 workloads.py lists the workloads. A full run takes about 85 minutes with one peer, and 15 more for the second. It needs
-10 GB of memory and 25 GB of disk. The tables of docs/performance-results.md and build/bench/results.json are written
-after each workload. A run with --only, --quick or --kiwi-option writes into build/bench, unless --output names another
-folder.
+10 GB of memory and 25 GB of disk. The file build/bench/results.json is written after each workload, and the page, its
+plots and its data file at the end. A run with --only, --quick or --kiwi-option writes plots and data into build/bench,
+unless --output names another folder.
 
 --against OLD_BINARY compares two builds of Kiwi instead, by default with short rounds of set-64b and get. It prints the
 interval of each ratio, and the exit code is 1 if the new build is slower for sure.
@@ -14,7 +14,6 @@ import contextlib
 import json
 import os
 import pathlib
-import re
 import resource
 import shutil
 import signal
@@ -27,6 +26,7 @@ from dataclasses import dataclass, replace
 
 import against
 import overview
+import page
 import report
 import search
 from testing import certificates, npm, paths
@@ -58,9 +58,7 @@ class Side:
         return not self.origin
 
     def describe(self):
-        output = subprocess.run([self.binary, "--version"], capture_output=True, text=True, check=True).stdout
-        version = re.search(r"\d+\.\d+\.\d+", output)
-        return {"name": self.name, "version": version[0] if version else "", "origin": self.origin}
+        return {"name": self.name, "version": report.version(self.binary), "origin": self.origin}
 
 
 def find_peer(name, given):
@@ -385,11 +383,16 @@ def compare_builds(bench, workloads):
     return not any(slower for _, slower in verdicts)
 
 
-def write_overview(folder, run):
+def publish(folder, run):
     if run["rows"].keys() >= set(overview.shown_titles()):
         overview.write(folder, run)
-    else:
-        print(f"{folder / 'performance.md'} was not written, because this run lacks some of its workloads.")
+    elif folder.resolve() == page.DOCS.resolve():  # The page must not show the plots of one run beside another's rows.
+        print("The page was not updated, because this run lacks some of its workloads.")
+        folder = BUILD
+    rows = report.rows(run)
+    page.publish("peers", rows, folder)
+    print(page.for_terminal(row for row in rows if row.target or row.figure == page.RATIO))
+    print(f"The results are in {folder / page.DATA}.")
 
 
 def compare_peers(bench, workloads):
@@ -422,9 +425,7 @@ def compare_peers(bench, workloads):
             print(f"{workload.name} failed: {error}", file=sys.stderr, flush=True)
             run["failures"][workload.name] = (str(error) or repr(error)).splitlines()[0]
         (BUILD / "results.json").write_text(json.dumps(run))
-        report.write(args.output, run)
-    print("", *report.tables(run), f"The results are in {args.output}.", sep="\n")
-    write_overview(args.output, run)
+    publish(args.output, run)
     return not run["failures"]
 
 
@@ -454,8 +455,8 @@ def parse_arguments():
     add("--data-scale", type=float, default=1, help="multiply all numbers of keys")
     add("--quick", action="store_true", help="try the benchmark itself, with one short round and few keys")
     add("--dir", help="the folder for the servers' data (default: the temporary folder)")
-    add("--output", type=pathlib.Path, help="the folder for the pages and their plots")
-    add("--render", type=pathlib.Path, metavar="RESULTS_JSON", help="only write the pages of an earlier run")
+    add("--output", type=pathlib.Path, help="the folder for the plots and the data file")
+    add("--render", type=pathlib.Path, metavar="RESULTS_JSON", help="only publish an earlier run")
     args = parser.parse_args()
     if args.quick:
         args.rounds, args.scale, args.data_scale = 1, args.scale or 0.04, 0.01
@@ -464,7 +465,7 @@ def parse_arguments():
         args.rounds = args.rounds or against.ROUNDS
     args.scale = args.scale or 1
     args.published = not (args.only or args.quick or args.kiwi_option)
-    args.output = args.output or (paths.ROOT / "docs" if args.published else BUILD)
+    args.output = args.output or (page.DOCS if args.published else BUILD)
     args.prefixes = tuple((args.only or "").split(","))
     for prefix in args.prefixes:
         if not any(workload.name.startswith(prefix) for workload in WORKLOADS):
@@ -482,9 +483,7 @@ def exit_cleanly(received, _frame):
 def main():
     args = parse_arguments()
     if args.render:
-        run = json.loads(args.render.read_text())
-        report.write(args.output, run)
-        write_overview(args.output, run)
+        publish(args.output, json.loads(args.render.read_text()))
         return 0
     for number in STOP_SIGNALS:
         signal.signal(number, exit_cleanly)

@@ -10,7 +10,7 @@ Parts (--only takes names or prefixes of them):
   crowd      ten thousand connections that move between loops while they pipeline, every reply checked
   overload   timely replies at twice the capacity, with client timeouts of 0.1 to 1 s
 
-Each part writes its own block of docs/performance-details.md as soon as it is measured (not with --quick).
+Each part updates docs/performance.md and its data file as soon as it is measured (not with --quick).
 """
 import argparse
 import json
@@ -25,7 +25,9 @@ import tempfile
 import threading
 import time
 
+import page
 import runtime_report as report
+from report import conditions
 from testing import paths
 from testing.resp import RespError, encode, info
 from testing.server import Server
@@ -36,7 +38,6 @@ KEYS = 200_000
 RECORDS = re.compile(r"CommandRecorder::|RecordStages|StageBlock|StatsBlock|StallWatch|MetricsService|"
                      r"spdlog|fmt::")
 HASH_FIELDS = {"big": 10_000, "mid": 1000, "small": 10}
-DOCUMENT = paths.ROOT / "docs" / "performance-details.md"
 
 # The flood: O(N) commands on their own connections, and pipelines of SETs.
 FLOOD = (f"scans:priority={{low}},connections=50,mix=keys+hmid*4+scan*4,keys={KEYS}",
@@ -61,7 +62,7 @@ class Bench:
         """A load client in a process of its own."""
         return Load([self.args.load_client, str(server.port), str(seconds), *more, *classes], seconds)
 
-    # ---- the parts; each returns the lines of its block
+    # ---- the parts; each returns its rounds in words, and its rows
 
     def priority(self):
         rounds, seconds = self.args.rounds, self.args.seconds
@@ -74,7 +75,7 @@ class Bench:
                     figures[mode].append(self.mixed_load(server, mode == "with", seconds))
                     print(report.mixed_line(mode, figures[mode][-1]), flush=True)
                     time.sleep(0.5)
-        return report.priority(alone, figures, rounds, seconds)
+        return f"{rounds} rounds of {seconds:g} s", report.priority(alone, figures)
 
     def mixed_load(self, server, priorities, seconds):
         levels = {"low": "low", "high": "high"} if priorities else {"low": "normal", "high": "normal"}
@@ -93,12 +94,12 @@ class Bench:
                            for level in ("high", "normal", "low")]
                 figures[scheduling] = [self.load(server, seconds, classes).result()
                                        for _ in range(self.args.rounds)]
-        return report.weighted(figures, self.args.rounds, seconds)
+        return f"{self.args.rounds} rounds of {seconds:g} s", report.weighted(figures)
 
     def channel(self):
         alone = self.micro(self.args.channel_bench)
-        sides = {"three": ("high", "normal", "low"), "one": ("normal",) * 3}
-        return report.cost(tuple(sides), self.compare(sides), 0.05, report.channel_alone(alone))
+        sides = dict(zip(report.COST_SIDES, (("high", "normal", "low"), ("normal",) * 3)))
+        return f"{self.args.cost_rounds} rounds", report.cost(self.compare(sides)) + report.channel_alone(alone)
 
     def metrics(self):
         """Measures the share of the server's CPU time that goes to metrics and logging."""
@@ -119,7 +120,7 @@ class Bench:
                     finally:
                         client.terminate()
                         client.wait()
-        return report.metrics(shares)
+        return f"{self.args.rounds} rounds", report.metrics(shares)
 
     def share_of_metrics(self, perf, server, samples):
         subprocess.run([perf, "record", "-q", "-F", "2999", "-p", str(server.process.pid), "-o", samples,
@@ -185,8 +186,9 @@ class Bench:
                     figures[mode].append(self.one_climb(server, seconds, classes))
                     print(report.steps_line(mode, figures[mode][-1]), flush=True)
         if not self.args.quick:
-            report.plot_steps(figures["elastic"][0], paths.ROOT / "docs")
-        return report.steps(figures, self.args.step_seconds)
+            report.plot_steps(figures["elastic"][0], page.DOCS / "performance")
+        return (f"{self.args.step_rounds} rounds with steps of {self.args.step_seconds:g} s",
+                report.steps(figures, self.args.step_seconds))
 
     def one_climb(self, server, seconds, classes):
         watcher = Watcher(server)
@@ -231,7 +233,8 @@ class Bench:
                 swings += 1
                 time.sleep(0.3)
             results = [load.result()["crowd"] for load in loads]
-            return report.crowd(clients, processes, seconds, swings, results, info(control, "runtime"))
+            return (f"one round of {seconds:g} s",
+                    report.crowd(clients, seconds, swings, results, info(control, "runtime")))
 
     def overload(self):
         rows, seconds = [], self.args.overload_seconds
@@ -242,7 +245,7 @@ class Bench:
                     capacity = capacity_for(server, command)
                     timely = timely_replies(server, command, 2 * capacity, timeout, seconds)
                 rows.append((kind, timeout, capacity, timely / seconds / capacity))
-        return report.overload(rows, seconds)
+        return f"one round of {seconds:g} s for each row", report.overload(rows)
 
 
 def capacity_for(server, command, seconds=1.5):
@@ -427,16 +430,14 @@ def main():
     for part in chosen:
         load = os.getloadavg()[0]  # The other load on the machine.
         begin = time.monotonic()
-        block = parts[part]()
-        if block is None:
+        result = parts[part]()
+        if result is None:
             continue
-        text = "\n".join([f"Measured {time.strftime('%Y-%m-%d')}, load average before {load:.1f} "
-                          f"(a quiet machine has less than 0.5); "
-                          f"`make bench-runtime ARGS=\"--only {part}\"`.", ""] +
-                         block)
-        print(f"\n== {part} ({time.monotonic() - begin:.0f} s)\n{text}\n", flush=True)
+        rounds, rows = result
+        rows = conditions(args.kiwi_binary, load, rounds) + rows
+        print(f"\n== {part} ({time.monotonic() - begin:.0f} s)\n{page.for_terminal(rows)}\n", flush=True)
         if not args.quick:
-            report.write(DOCUMENT, part, text)
+            page.publish(part, rows)
     return 0
 
 

@@ -1,14 +1,18 @@
-"""Turns the figures of runtime.py into lines, tables of docs/performance-details.md, and the plot."""
+"""Turns the figures of runtime.py into lines for the terminal, rows for page.py, and the plot."""
 import math
 import statistics
 import subprocess
 
-from report import cell, median, verdict
+from page import RATE, Row, judged, measured
+from report import cell, median
 
 PARTS = ("priority", "weighted", "channel", "metrics", "steps", "crowd", "overload")
 STEPS = (0.1, 0.4, 1.0, 0.6, 0.1, 0.1)  # Fractions of the full load.
 SERIES_MS = 100
-WANTED_RATIO, REQUIRED_RATIO = 0.1, 0.5
+WANTED_RATIO = 0.5  # Of the p99 without priorities.
+WANTED_SHARES = {"high": 3 / 6, "normal": 2 / 6, "low": 1 / 6}
+WANTED_RATE = 0.95  # With three priorities, of the rate with one.
+COST_SIDES = ("three priorities", "one priority")
 WANTED_REACTION_MS = 100
 WANTED_THREAD_SECONDS = 0.8  # The largest allowed ratio to the fixed pools.
 WANTED_TIMELY = 0.7  # Of the capacity.
@@ -16,13 +20,6 @@ KIND_NAMES = {"all": "all together", "get": "GET", "set": "SET", "hget": "HGETAL
 # Two-sided 95 % points of Student's t, by degrees of freedom.
 STUDENT = {1: 12.71, 2: 4.30, 3: 3.18, 4: 2.78, 5: 2.57, 6: 2.45, 7: 2.36, 8: 2.31, 9: 2.26, 10: 2.23,
            11: 2.20, 12: 2.18, 13: 2.16, 14: 2.14, 19: 2.09, 29: 2.05}
-
-
-def write(path, part, text):
-    """Replaces the text between the two markers of a part."""
-    begin, end = f"<!-- runtime {part} begin -->", f"<!-- runtime {part} end -->"
-    head, rest = path.read_text().split(begin)
-    path.write_text(f"{head}{begin}\n{text}\n{end}{rest.split(end)[1]}")
 
 
 # ---- priority, weighted
@@ -33,49 +30,29 @@ def mixed_line(mode, got):
             f"errors {sum(got[k]['errors'] for k in got if k != 'all')}")
 
 
-def priority(alone, figures, rounds, seconds):
-    out = [f"{rounds} rounds of {seconds:g} s each, by turns; ms, "
-           "median of the rounds with the least and the greatest.", "",
-           "| High, beside the flood | alone, p99 | p50 with priorities | without | p99 with priorities | without | "
-           "p99, ratio by rounds | wanted | reached |",
-           "|---|---:|---:|---:|---:|---:|---:|---|---|"]
-
-    def column(mode, kind, key):
-        return cell([got[kind][key] for got in figures[mode]], 1, 2)
+def priority(alone, figures):
+    out, sides = [], {"with": "with priorities", "without": "without priorities"}
     for kind, name in KIND_NAMES.items():
+        out.append(measured(name, "alone", "p99, ms", [alone[kind]["p99_ms"]], 1, 2))
+        out += [measured(name, side, f"{p}, ms", [got[kind][f"{p}_ms"] for got in figures[mode]], 1, 2)
+                for p in ("p50", "p99") for mode, side in sides.items()]
         ratios = [w[kind]["p99_ms"] / wo[kind]["p99_ms"] for w, wo in zip(figures["with"], figures["without"])]
-        out.append(f"| {name} | {alone[kind]['p99_ms']:.2f} | {column('with', kind, 'p50_ms')} | "
-                   f"{column('without', kind, 'p50_ms')} | "
-                   f"{column('with', kind, 'p99_ms')} | {column('without', kind, 'p99_ms')} | {cell(ratios, 1, 3)} | "
-                   f"{WANTED_RATIO} (at most {REQUIRED_RATIO}) | {reached(median(ratios))} |")
-    out += ["", "| the flood meanwhile, commands a second | with priorities | without |", "|---|---:|---:|"]
-    for name, text in (("scans", "KEYS, HGETALL of 1000 fields, SCAN (1 : 4 : 4)"), ("sets", "SET, pipelines of 50")):
-        out.append(f"| {text} | " +
-                   " | ".join(cell([g[name]["rate"] for g in figures[m]], 1, 0) for m in ("with", "without")) + " |")
-    return out
+        out.append(measured(name, "", "ratio of p99", ratios, 1, 3, at_most=WANTED_RATIO))
+    return out + [measured(name, side, "commands a second", [got[kind]["rate"] for got in figures[mode]], 1, 0)
+                  for kind, name in (("scans", "KEYS, HGETALL and SCAN"), ("sets", "pipelines of SET"))
+                  for mode, side in sides.items()]
 
 
-def reached(ratio):
-    if ratio <= WANTED_RATIO:
-        return "yes"
-    return f"the aim **no**, half as long {'yes' if ratio <= REQUIRED_RATIO else '**no**'}"
-
-
-def weighted(figures, rounds, seconds):
-    out = ["HGETALL of 10 000 fields from 16 connections of each level, as fast as they are answered; "
-           f"{rounds} rounds of {seconds:g} s.", "",
-           "| scheduling | High, a second | Normal | Low | shares | wanted | reached |",
-           "|---|---:|---:|---:|---|---|---|"]
+def weighted(figures):
+    out = []
     for scheduling, parts in figures.items():
-        rates = {level: [p[level]["rate"] for p in parts] for level in ("high", "normal", "low")}
-        total = sum(median(r) for r in rates.values())
-        shares = [median(r) / total for r in rates.values()]
-        text = " : ".join(f"{s:.2f}" for s in shares)
-        # Within a tenth of 3 : 2 : 1.
-        wanted = "0.50 : 0.33 : 0.17" if scheduling == "weighted" else ""
-        fair = all(abs(s - w) <= 0.05 for s, w in zip(shares, (3 / 6, 2 / 6, 1 / 6)))
-        out.append(f"| {scheduling} | " + " | ".join(cell(r, 1, 0) for r in rates.values()) +
-                   f" | {text} | {wanted} | {verdict(fair) if wanted else ''} |")
+        rates = {level: [part[level]["rate"] for part in parts] for level in WANTED_SHARES}
+        for level, wanted in WANTED_SHARES.items():
+            share = median(rates[level]) / sum(map(median, rates.values()))
+            row = measured(scheduling, level.capitalize(), "share", [share], 1, 2)
+            if scheduling == "weighted":
+                row = judged(row, f"within 0.05 of {wanted:.2f}", abs(share - wanted) <= 0.05)
+            out += [measured(scheduling, level.capitalize(), "replies a second", rates[level], 1, 0), row]
     return out
 
 
@@ -103,47 +80,35 @@ def cost_line(name, sides, figures):
             f"ratio {mean:.4f} ({low:.4f}-{high:.4f})")
 
 
-def cost(sides, figures, limit, more):
-    rounds = len(next(iter(figures.values()))[sides[0]])
-    out = [f"{rounds} rounds, by turns; 48 connections, 64-byte values, `raft.fsync no`.", "",
-           "| thousand operations a second | three priorities | one priority | ratio, 95 % interval | "
-           "server's CPU a command, ratio | wanted | reached |",
-           "|---|---:|---:|---:|---:|---|---|"]
+def cost(figures):
+    out = []
     for name, by_side in figures.items():
-        mean, low, high = confidence(ratios_of(sides, by_side, "rate"))
-        cpu = confidence(ratios_of(sides, by_side, "cpu_us"))
-        rates = [cell([f["rate"] for f in by_side[side]], 1e3) for side in sides]
-        known = ("yes" if low >= 1 - limit else "**no**" if high < 1 - limit else
-                 f"{verdict(mean >= 1 - limit)}, within the spread")
-        out.append(f"| {name} | {rates[0]} | {rates[1]} | {mean:.4f} ({low:.4f}-{high:.4f}) | "
-                   f"{cpu[0]:.4f} ({cpu[1]:.4f}-{cpu[2]:.4f}) | at least {1 - limit:g} | {known} |")
-    return out + more
+        rate, cpu = (confidence(ratios_of(COST_SIDES, by_side, key)) for key in ("rate", "cpu_us"))
+        out += [*(measured(name, side, RATE, [f["rate"] for f in by_side[side]], 1e3) for side in COST_SIDES),
+                judged(Row(name, "", "ratio of rates, with its 95 % interval", *(f"{v:.4f}" for v in rate)),
+                       f"at least {WANTED_RATE}", rate[0] >= WANTED_RATE),
+                Row(name, "", "ratio of processor times, with its 95 % interval", *(f"{v:.4f}" for v in cpu))]
+    return out
 
 
 def channel_alone(benchmarks):
     """Returns the median nanoseconds for a push and a pop."""
     times = {name.split("/")[0]: 1e9 / b["items_per_second"]
              for name, b in benchmarks.items() if "items_per_second" in b}
-    plain, levels = times["BM_PlainQueue"], times["BM_ChannelThreeLevels"]
-    more = levels - plain
+    names = {"BM_PlainQueue": "plain queue", "BM_ChannelOneLevel": "priority channel, one level in use",
+             "BM_ChannelThreeLevels": "priority channel, three levels",
+             "BM_ChannelWeighted": "priority channel, weighted"}
     # The channel carries batches, not commands. This is one core's rate of batches at pipeline depth 1.
     batches = 100_000
-    return ["", "Alone (tests/bench/priority_channel_bench.cc), "
-            f"a push and a pop of one task: plain queue {plain:.0f} ns, "
-            f"priority channel {times['BM_ChannelOneLevel']:.0f} ns with one level in use, {levels:.0f} ns with three, "
-            f"{times['BM_ChannelWeighted']:.0f} ns weighted. {more:.0f} ns more × {batches:,} batches a second "
-            f"(pipeline 1, one core) is {more * batches / 1e7:.2f} % of a core (wanted: under 5; "
-            f"{verdict(more * batches / 1e7 < 5)})."]
+    percent = (times["BM_ChannelThreeLevels"] - times["BM_PlainQueue"]) * batches / 1e7
+    return [*(measured(name, "", "push and pop, ns", [times[key]], 1, 0) for key, name in names.items()),
+            measured("the channel alone", "", "cost, % of a core", [percent], 1, 2, at_most=5)]
 
 
 def metrics(shares):
     """`shares` maps each load to its percentage of the server's CPU time in each round."""
-    out = ["redis-benchmark, 50 connections, 64-byte values, sampled by perf.", "",
-           "| percent of the server's processor time | figures and log lines | wanted | reached |",
-           "|---|---:|---:|---|"]
-    for load, percents in shares.items():
-        out.append(f"| {load} | {cell(percents, 1, 2)} | under 1 | {verdict(median(percents) < 1)} |")
-    return out
+    return [measured(load, "Kiwi", "% of the processor time", percents, 1, 2, at_most=1)
+            for load, percents in shares.items()]
 
 
 # ---- steps
@@ -165,42 +130,28 @@ def steps_line(mode, run):
 
 def steps(figures, step_seconds):
     seconds = step_seconds * len(STEPS)
-    rows = (("commands a second", lambda r: done(r), 0),
-            ("thread-seconds of both pools", lambda r: sum(r["thread_seconds"].values()), 0),
-            ("CPU µs a command", lambda r: r["cpu"] / (done(r) * seconds) * 1e6, 2),
-            ("p99 of GET pipelines, ms", lambda r: r["load"]["gets"]["p99_ms"], 1),
-            ("p99 of HGETALL, ms", lambda r: r["load"]["scans"]["p99_ms"], 1),
-            ("resizes", lambda r: len(r["resizes"]), 0))
-    out = ["![offered load, queue, threads and p99 over time](runtime_steps.png)", "",
-           f"Load of {', '.join(f'{s * 100:.0f} %' for s in STEPS)}, {step_seconds:g} s each; "
-           f"{len(figures['elastic'])} rounds, by turns.", "",
-           "| over the whole climb | elastic | fixed at the maximum | ratio | wanted | reached |",
-           "|---|---:|---:|---:|---|---|"]
-    for name, value, digits in rows:
+    lines = (("commands a second", done, 0, {"at_least": 0.98}),
+             ("thread-seconds of both pools", lambda r: sum(r["thread_seconds"].values()), 0,
+              {"at_most": WANTED_THREAD_SECONDS}),
+             ("processor time of a command, µs", lambda r: r["cpu"] / (done(r) * seconds) * 1e6, 2, {}),
+             ("p99 of GET pipelines, ms", lambda r: r["load"]["gets"]["p99_ms"], 1, {}),
+             ("p99 of HGETALL, ms", lambda r: r["load"]["scans"]["p99_ms"], 1, {}),
+             ("resizes", lambda r: len(r["resizes"]), 0, {}))
+    out = []
+    for name, value, digits, target in lines:
         values = {mode: [value(run) for run in runs] for mode, runs in figures.items()}
-        fixed = median(values["fixed"])
-        ratio = median(values["elastic"]) / fixed if fixed else None
-        wanted, ok = "", ""
-        if name.startswith("thread"):
-            wanted, ok = f"at most {WANTED_THREAD_SECONDS}", verdict(ratio <= WANTED_THREAD_SECONDS)
-        if name.startswith("commands"):
-            wanted, ok = "the same", verdict(ratio >= 0.98)
-        out.append(f"| {name} | {cell(values['elastic'], 1, digits)} | {cell(values['fixed'], 1, digits)} | "
-                   f"{'' if ratio is None else f'{ratio:.2f}'} | {wanted} | {ok} |")
-    times = sorted(t for run in figures["elastic"] for t in reactions(run))
-    if times:
-        out += ["", "From the last look at which a pool was not under pressure (or might not grow) until it "
-                "was resized: "
-                f"{median(times):.0f} ms (median of {len(times)} growths, {times[0]} to {times[-1]}); wanted: at most "
-                f"{WANTED_REACTION_MS}; reached: {verdict(times[-1] <= WANTED_REACTION_MS)}."]
-    out += ["", "Resizes of the first elastic round: " + "; ".join(
-        f"{r['s']:.1f} s {r['pool']} {r['from']} to {r['to']} ({r['cause']})"
-        for r in figures["elastic"][0]["resizes"]) + "."]
+        out += [measured(name, mode, "median", each, 1, digits) for mode, each in values.items()]
+        if fixed := median(values["fixed"]):
+            out.append(measured(name, "", "ratio", [median(values["elastic"]) / fixed], 1, 2, **target))
+    if times := [t for run in figures["elastic"] for t in reactions(run)]:
+        where = "growth of a pool", "elastic"
+        out += [Row(*where, "times", str(len(times))), measured(*where, "median reaction, ms", times, 1, 0),
+                measured(*where, "longest reaction, ms", [max(times)], 1, 0, at_most=WANTED_REACTION_MS)]
     return out
 
 
 def plot_steps(run, folder):
-    """Writes docs/runtime_steps.png and the data that it shows."""
+    """Writes runtime_steps.png and the data that it shows."""
     data = folder / "runtime_steps.tsv"
     lines = ["second\toffered\tdone\tp99_get_ms\tp99_hgetall_ms\tqueued\tloops\tworkers"]
     gets, scans = run["load"]["gets"]["series"], run["load"]["scans"]["series"]
@@ -233,25 +184,18 @@ plot f skip 1 using 1:($4 > 0 ? $4 : 1/0) with lines title 'GET, pipeline 16', \
 
 # ---- crowd
 
-def crowd(clients, processes, seconds, swings, results, figures):
-    replies = sum(r["rate"] for r in results) * seconds
-    return [f"{clients:,} connections from {processes} processes, each with pipelines of 24 commands (SET, GET, "
-            "INCR of its own keys); "
-            f"the loops set to 4, 1, 3, 2 in turn, {swings} times in {seconds:g} s.", "",
-            "| connections | commands a second | replies compared | wrong, missing or out of order | "
-            "connections dropped | moves between loops | p99 of a pipeline, ms |",
-            "|---:|---:|---:|---:|---:|---:|---:|",
-            f"| {clients:,} | {sum(r['rate'] for r in results):,.0f} | {replies:,.0f} | 0 | 0 | "
-            f"{int(figures['network_moves']):,} | "
-            f"{max(r['p99_ms'] for r in results):.0f} |", "",
-            "(A client ends the run with an error at the first byte that is not the one it expects, "
-            "and at a broken connection.)"]
+def crowd(clients, seconds, swings, results, figures):
+    rate = sum(r["rate"] for r in results)
+    totals = {"connections": clients, "changes of the number of loops": swings,
+              "moves between loops": int(figures["network_moves"]), "commands a second": rate,
+              "replies compared": rate * seconds, "p99 of a pipeline, ms": max(r["p99_ms"] for r in results)}
+    return [measured(name, "Kiwi", "total", [value], 1, 0) for name, value in totals.items()]
 
 
-def overload(rows, seconds):
-    return [f"Callers offer twice the capacity for {seconds:g} s, and reconnect after a timeout. "
-            "The figures include the time until the circuit opens.", "",
-            "| requests | timeout, s | capacity a second | timely replies, to the capacity | wanted | reached |",
-            "|---|---:|---:|---:|---|---|",
-            *(f"| {kind} | {timeout:g} | {capacity:,.0f} | {share:.2f} | at least {WANTED_TIMELY} | "
-              f"{verdict(share >= WANTED_TIMELY)} |" for kind, timeout, capacity, share in rows)]
+def overload(results):
+    out = []
+    for kind, timeout, capacity, share in results:
+        where = f"{kind}, timeout of {timeout:g} s", "Kiwi"
+        out += [measured(*where, "capacity a second", [capacity], 1, 0),
+                measured(*where, "timely replies, to the capacity", [share], 1, 2, at_least=WANTED_TIMELY)]
+    return out

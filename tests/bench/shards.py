@@ -2,7 +2,7 @@
 """`make bench-shards`: the migration of slots beside Valkey's atomic migration, and the processor time of a write.
 
 Every shard has one node. Kiwi syncs each write. Valkey stores nothing, because `appendfsync always` slows its migration
-far more. The systems take turns. The table in docs/performance-details.md is rewritten.
+far more. The systems take turns. A full run updates docs/performance.md and its data file.
 """
 import argparse
 import concurrent.futures
@@ -16,6 +16,7 @@ import tempfile
 import threading
 import time
 
+import page
 import report
 from runtime import server_cpu
 from testing import paths
@@ -28,7 +29,6 @@ from testing.wait import wait_until
 VALUE_BYTES = 1000
 LAST_SLOT = 16382  # The other server begins with the remaining slot.
 LOAD_BATCH, LOAD_BATCHES_A_SECOND = 25, 200
-BEGIN, END = "<!-- shard figures begin -->", "<!-- shard figures end -->"
 
 
 def start_valkey_pair(folder):
@@ -154,27 +154,19 @@ def processor_times(args, folder):
     return zip(*rounds)
 
 
-def table(args, figures, one, three, separate):
+def result_rows(megabytes, figures, one, three, separate):
+    def divided(ours, theirs):
+        return [a / b for a, b in zip(ours, theirs)]
     (kiwi_seconds, kiwi_waits), (valkey_seconds, valkey_waits) = (zip(*figures[name]) for name in ("Kiwi", "Valkey"))
-    slower = [kiwi / valkey for kiwi, valkey in zip(kiwi_seconds, valkey_seconds)]
-    dearer = [sharded / plain for sharded, plain in zip(three, one)]
-    dearer_than_separate = [sharded / plain for sharded, plain in zip(three, separate)]
-    version = subprocess.check_output([paths.peer("valkey"), "--version"], text=True).split("v=")[1].split()[0]
-    return f"""\
-Medians and ranges of {args.rounds} rounds on {report.machine()}.
-
-| | Kiwi | compared with | ratio | target |
-|---|---|---|---|---|
-| seconds to migrate {args.megabytes} MB under up to {LOAD_BATCH * LOAD_BATCHES_A_SECOND} writes/s \
-| {report.cell(kiwi_seconds)} | Valkey {version}: {report.cell(valkey_seconds)} \
-| {report.cell(slower, digits=2)} | at most 2 |
-| longest wait of a client meanwhile, ms | {report.cell(kiwi_waits, 0.001, 0)} \
-| Valkey {version}: {report.cell(valkey_waits, 0.001, 0)} | | at most 200 ms |
-| processor time per write on three shards, µs | {report.cell(three, digits=2)} \
-| no shards: {report.cell(one, digits=2)} | {report.cell(dearer, digits=2)} | at most 1.1 |
-| the same | {report.cell(three, digits=2)} | three separate servers at once: {report.cell(separate, digits=2)} \
-| {report.cell(dearer_than_separate, digits=2)} | |
-"""
+    moving, wait, write = f"migration of {megabytes} MB", "longest wait meanwhile", "processor time of a write"
+    return [page.measured(moving, "Kiwi", "s", kiwi_seconds), page.measured(moving, "Valkey", "s", valkey_seconds),
+            page.measured(moving, "", "Kiwi divided by Valkey", divided(kiwi_seconds, valkey_seconds), 1, 2, at_most=2),
+            page.measured(wait, "Kiwi", "ms", kiwi_waits, 1e-3, 0, at_most=200),
+            page.measured(wait, "Valkey", "ms", valkey_waits, 1e-3, 0),
+            *(page.measured(write, side, "µs", times, 1, 2)
+              for side, times in (("three shards", three), ("no shards", one), ("three separate servers", separate))),
+            page.measured(write, "", "three shards divided by no shards", divided(three, one), 1, 2, at_most=1.1),
+            page.measured(write, "", "three shards divided by separate servers", divided(three, separate), 1, 2)]
 
 
 def main():
@@ -184,13 +176,15 @@ def main():
     args = parser.parse_args()
     paths.build_dir = args.build.resolve()
     args.rounds, args.megabytes, args.writes = (1, 50, 100_000) if args.quick else (3, 1000, 2_000_000)
-    with tempfile.TemporaryDirectory(prefix="kiwi-bench-shards-") as folder:
-        text = table(args, migrations(args, pathlib.Path(folder)), *processor_times(args, pathlib.Path(folder)))
-    print("\n" + text)
+    load = os.getloadavg()[0]
+    with tempfile.TemporaryDirectory(prefix="kiwi-bench-shards-") as name:
+        folder = pathlib.Path(name)
+        rows = result_rows(args.megabytes, migrations(args, folder), *processor_times(args, folder))
+    peer = f"Valkey {report.version(paths.peer('valkey'))}"
+    rows = report.conditions(paths.kiwi_server(), load, f"{args.rounds} rounds", peer) + rows
+    print(page.for_terminal(rows))
     if not args.quick:
-        document = paths.ROOT / "docs" / "performance-details.md"
-        head, rest = document.read_text().split(BEGIN)
-        document.write_text(f"{head}{BEGIN}\n{text}{END}{rest.split(END)[1]}")
+        page.publish("shards", rows)
 
 
 if __name__ == "__main__":

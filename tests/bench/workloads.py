@@ -27,7 +27,7 @@ UNCOVERED_COST = 1.02
 # A tag or a range matches MATCHES documents, and each query returns PAGE of them.
 MATCHES, PAGE = 1000, 10
 DIMENSIONS, RECALL = 768, 0.95
-# docs/performance.md shows these workloads, so a published run gives their rounds at least SHOWN_SECONDS.
+# docs/performance.md leads with these workloads, so a published run gives their rounds at least SHOWN_SECONDS.
 SHOWN = ("three-durable", "three-cache", "zones-durable", "zones-cache", "fill-1gb", "set-64b", "set-4kb", "get",
          "cache-64b", "cache-full-1gb")
 SHOWN_SECONDS = 5
