@@ -16,6 +16,7 @@ readonly releases='0.9 122172dd
 0.13 2b7e84ab'
 last=$(tail -n 1 <<<"$releases" | cut -d ' ' -f 1)
 [[ $* != all ]] || set -- $(cut -d ' ' -f 1 <<<"$releases")
+deps/install.sh build releases
 
 for version in "${@:-$last}"; do
   commit=$(awk -v version="$version" '$1 "" == version {print $2}' <<<"$releases")
