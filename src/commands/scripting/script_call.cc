@@ -22,7 +22,6 @@
 #include "commands/core/subscriber_table.h"
 #include "commands/scripting/lua/interpreter.h"
 #include "commands/scripting/script_host.h"
-#include "config/option.h"
 #include "keyspace/old_rules.h"
 #include "keyspace/write_checksum.h"
 
@@ -345,11 +344,6 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, size
 void RunLoggedProgram(Context& ctx, const ScriptTarget& target, size_t key_count,
                       const ScriptAdmission& admission, ScriptHost& host) {
   Budget& budget = host.budget();
-  // The use of a database differs between nodes, so only its whole limit can stop a script.
-  if (const int db = ctx.db.index(); db <= config::kListedDatabaseMax) {
-    if (const uint64_t limit = ctx.keyspace.LimitOfDatabase(db); limit != 0)
-      budget.LimitGrowth(limit);
-  }
   size_t heap_bytes_max = ScriptHeapBytesMax(ctx);
   if (admission.headroom) {
     constexpr uint64_t kHeapBytesMin = 4 << 20;  // Lets a script delete on a full node.

@@ -6,6 +6,7 @@
 #include <atomic>
 #include <chrono>
 #include <thread>
+#include <utility>
 
 #include "base/build.h"
 #include "base/clock.h"
@@ -165,14 +166,18 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   if (command.Is(kWrite) && !admission.write_error.empty())
     return std::string(admission.write_error);
   // Fail with OOM only before the script's first write. Failing later would leave partial writes,
-  // which cannot be undone.
-  if ((admission.out_of_memory || admission.full_databases != 0) && !has_written_ &&
-      (inner_.target.flags & lua::kAllowOom) == 0) {
+  // which cannot be undone. But admission bounds only what scripts add to the database in which
+  // they begin, so any other full database always refuses.
+  if (admission.out_of_memory || admission.full_databases != 0) {
+    const bool may_fail = !has_written_ && (inner_.target.flags & lua::kAllowOom) == 0;
     const bool adds = AddsMemory(command, ctx_.db.access());
-    if (adds && admission.out_of_memory) return std::string(OutOfMemoryError(admission.limit));
+    if (adds && may_fail && admission.out_of_memory)
+      return std::string(OutOfMemoryError(admission.limit));
     const int db = ReceivingDatabase(command, args, ctx_.keyspace, db_);
-    if ((adds || MovesToDatabase(command)) && (admission.full_databases & BitOfDatabase(db)) != 0)
+    if ((adds || MovesToDatabase(command)) && (may_fail || db != ctx_.db.index()) &&
+        (admission.full_databases & BitOfDatabase(db)) != 0) {
       return DatabaseFullError(db);
+    }
   }
   if (!ServesKeys(ctx_.keyspace, command, args)) return std::string(kNonLocalKey);
   if (admission.cluster_mode) {
@@ -335,11 +340,30 @@ void ScriptHost::Run(const Command& command, Args args, resp::ReplyWriter& reply
               reply);
 }
 
+// The use of a database differs between nodes, so only its limit and the logged mask can count.
+bool ScriptHost::HasRoomIn(int db, const Command& command, Args args) {
+  constexpr uint64_t kDivisorIfFull = 16;
+  const bool full = (options_.admission.full_databases & BitOfDatabase(db)) != 0;
+  const uint64_t allowed = ctx_.keyspace.LimitOfDatabase(db) / (full ? kDivisorIfFull : 1);
+  const uint64_t room = allowed - std::min(allowed, added_bytes_[db]);
+  if (std::cmp_greater_equal(room, budget().growth_left())) return true;  // The tighter bound.
+  Budget trial = budget();
+  trial.set_work_left(INT64_MAX);
+  trial.LimitGrowth(room);
+  const keyspace::Db selected(ctx_.keyspace, db_, ctx_.db.access());
+  return trial.Take({.growth = GrowthOfStoredArgs(command, args, selected)}) &&
+         Afford(command, args, selected, &trial);
+}
+
 void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply) {
   key_positions_.clear();
   if (!CommandTable::KeyPositions(command, args, &key_positions_)) key_positions_.clear();
   const int target_db =
       TargetDatabase(command, args, keyspace::Db(ctx_.keyspace, db_, ctx_.db.access()));
+  const bool limited = (ctx_.keyspace.limited_databases() & BitOfDatabase(target_db)) != 0 &&
+                       AddsMemory(command, ctx_.db.access());
+  if (limited && !HasRoomIn(target_db, command, args))
+    return reply.Error(DatabaseFullError(target_db));
   const auto measure = [&] {
     Footprint footprint;
     const keyspace::Object* first = nullptr;  // A target is often a source too.
@@ -356,6 +380,8 @@ void ScriptHost::RunMeasured(const Command& command, Args args, resp::ReplyWrite
   const int64_t left = budget().growth_left();
   Run(command, args, reply);
   budget().Spend({.growth = measure().UnpaidSince(before, args, left - budget().growth_left())});
+  if (limited && left > budget().growth_left())
+    added_bytes_[target_db] += static_cast<uint64_t>(left - budget().growth_left());
   if (!options_.admission.headroom || !command.Is(kDenyOom) || before.chunk_step() == 0) return;
   const std::string_view key = args[static_cast<size_t>(key_positions_.back())];
   budget().SpendOncePerKey(Hash64(key, static_cast<uint64_t>(target_db)), before.chunk_step());

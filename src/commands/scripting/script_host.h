@@ -130,6 +130,9 @@ class ScriptHost final : public lua::Host {
   }
   void LockAndRun(const Command& command, Args args, resp::ReplyWriter& reply);
   void Run(const Command& command, Args args, resp::ReplyWriter& reply);
+  // Returns false if the call would take what this script adds to `db`, which has a limit, above
+  // that limit. If the database was full, the script may only add a part of it.
+  bool HasRoomIn(int db, const Command& command, Args args);
   // Runs a write, and charges the budget for the growth that its arguments did not show.
   void RunMeasured(const Command& command, Args args, resp::ReplyWriter& reply);
   void Select(Args args, resp::ReplyWriter& reply);
@@ -141,7 +144,8 @@ class ScriptHost final : public lua::Host {
   lua::WatchedCall& watched_;
   Budget own_budget_;
   bool has_written_ = false;
-  bool uses_reply_ = true;  // The script reads the reply of the running command.
+  std::map<int, uint64_t> added_bytes_;  // For each database that has a limit.
+  bool uses_reply_ = true;               // The script reads the reply of the running command.
   std::vector<std::string_view> renamed_args_;
   std::vector<int> key_positions_;  // Scratch space for RunMeasured.
   ScriptRun inner_;  // Passed to handlers, so that they know that a script is the caller.

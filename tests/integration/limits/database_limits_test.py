@@ -140,13 +140,44 @@ def test_a_leak_through_scripts_that_a_full_database_admits_is_bounded(start_nod
     assert run(node, 1, [("EVAL", "return redis.call('ZCARD', 0)", 0), ("DEL", *range(30)), calls[-1]]) == [1, 30, 1]
 
 
+@pytest.mark.parametrize("leak", ["redis.call('SELECT', 1) redis.call('SET', 'key', 1)",
+                                  "redis.call('MOVE', 'source', 1)", "redis.call('COPY', 'source', 'key', 'DB', 1)"],
+                         ids=["select", "move", "copy"])
+def test_a_script_that_has_written_adds_nothing_to_another_full_database(start_node, leak):
+    node = start_node(LIMITED)
+    fill(node)
+    assert FULL in error_of(node.command("EVAL", "redis.call('SET', 'source', 1) " + leak, 0))
+    assert node.command("KEYS", "*", db=1) == [b"ballast"]
+
+
+def test_faulty_scripts_through_all_nodes_take_a_database_to_little_over_twice_its_limit(start_cluster):
+    cluster = start_cluster(LIMITED | STEADY)
+    leak = "redis.call('DEL', 'old') for i = 1, 1e9 do redis.call('SET', ARGV[1] .. i, ARGV[2]) end"
+    assert set(run(cluster.leader(), 1, sets(90))) == {"OK"}
+    for turn, node in enumerate(cluster.servers * 3):
+        assert FULL in error_of(node.command("EVAL", leak, 0, f"{turn}:", VALUE, db=1))
+        wait_until("all have measured the use", lambda: all(used(each) > 1.5 * MB for each in cluster.servers))
+    assert cluster.leader().command("DBSIZE", db=1) * len(VALUE) < 2.5 * MB
+
+
+def test_the_limit_of_a_database_bounds_only_what_a_script_adds_to_it(start_node):
+    node = start_node(LIMITED)
+    fill(node)
+    assert node.command("EVAL", "return #redis.call('GETDEL', 'ballast')", 0, db=1) == 2 * MB + 1
+    wait_until("there is room", lambda: run(node, 1, sets(1)) == ["OK"])
+    assert FULL in error_of(node.command("EVAL", IN_DATABASE_1, 0, "SETRANGE", "large", 2 * MB, "x"))
+    script, elsewhere = ("EVAL", "return redis.call('SET', 'a', 1)", 0), ("SETRANGE", "large", 2 * MB, "x")
+    assert run(node, 1, [("MULTI",), script, ("SELECT", 0), elsewhere, ("EXEC",)])[-1] == ["OK", "OK", 2 * MB + 1]
+
+
+@pytest.mark.parametrize("db", [0, 1], ids=["selects", "begins"])
 @pytest.mark.parametrize("in_transaction", [False, True])
-def test_one_script_adds_no_more_than_the_limit_of_its_database(start_cluster, in_transaction):
+def test_one_script_adds_no_more_than_the_limit_of_a_database(start_cluster, in_transaction, db):
     cluster = start_cluster(LIMITED | STEADY | {"maxmemory": "20mb"})
     node = cluster.wait_serving() and cluster.followers()[0]
-    leak = ("EVAL", "for i = 1, 1e9 do redis.call('SET', i, ARGV[1]) end", 0, VALUE)
-    reply = run(node, 1, [("MULTI",), leak, ("EXEC",)])[-1][0] if in_transaction else run(node, 1, [leak])[0]
-    assert "exceed" in error_of(reply)
+    leak = ("EVAL", "redis.call('SELECT', 1) for i = 1, 1e9 do redis.call('SET', i, ARGV[1]) end", 0, VALUE)
+    reply = run(node, db, [("MULTI",), leak, ("EXEC",)])[-1][0] if in_transaction else run(node, db, [leak])[0]
+    assert FULL in error_of(reply)
     assert 0.9 * MB < node.command("DBSIZE", db=1) * len(VALUE) < 1.1 * MB
     ok(node.command("SET", "other", VALUE))
     wait_equal(cluster.servers)
