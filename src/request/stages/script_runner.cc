@@ -66,6 +66,12 @@ bool ShowsItsCommands(const ScriptTarget& target) {
          commands::Renames::Local().empty();
 }
 
+// Returns true if the call names a function that has been loaded, replaced or deleted since
+// `target` was looked up.
+bool WasReplaced(Args args, const ScriptTarget& target, keyspace::ScriptStore& scripts) {
+  return target.script == nullptr && commands::FindScript(args, scripts).program != target.program;
+}
+
 }  // namespace
 
 Step ScriptRunner::Execute(Batch& batch, Request& request) {
@@ -82,10 +88,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   if (batch.has_pending_writes()) return Step::kEndPass;
   if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
   // The proof of freshness does not cover the lookup above, and a function can be replaced.
-  if (target.script == nullptr &&
-      commands::FindScript(args, keyspace_->scripts()).program != target.program) {
-    return Step::kEndPass;
-  }
+  if (WasReplaced(args, target, keyspace_->scripts())) return Step::kEndPass;
   // With eviction on, do not treat the script as out of memory yet. Keys are evicted later if it
   // turns out to write.
   const bool full = may_write && memory_->RefusesGrowth();
@@ -186,6 +189,8 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
     {
       keyspace::YieldingRead lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
       if (!lock.held()) return Step::kMoveToWorker;
+      // The lock fixes the moment of the keys, and a function must be of that moment too.
+      if (WasReplaced(call.args, target, keyspace_->scripts())) return Step::kEndPass;
       const engine::HoldingStripes holding;
       resp::ReplyWriter reply = batch.outcome.WriterFor(request);
       keyspace::AccessContext access = reads_->Now(&due);

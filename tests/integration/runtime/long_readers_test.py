@@ -249,6 +249,27 @@ def test_a_long_transaction_sees_functions_and_keys_of_one_moment(node, client):
         wait_until("both have made progress", lambda: min(rounds) >= 8)
 
 
+def test_a_function_that_starts_over_is_looked_up_again(node, client):
+    """The value is too large to be saved for the reader, so each change of it makes the reader start over."""
+    def upgrade(client, n):
+        library = f"""#!lua name=sized
+            redis.register_function{{function_name='sizes', flags={{'no-writes'}}, callback=function(keys)
+                for i = 1, 500000 do end redis.call('exists', 'large') for i = 1, 20000000 do end
+                return {{{n}, redis.call('strlen', keys[1]) - 2 ^ 20}} end}}"""
+        commands = in_multi(("FUNCTION", "LOAD", "REPLACE", library), ("SETRANGE", "large", (1 << 20) + n - 1, "x"))
+        assert client.pipeline(commands)[-1][-1] == (1 << 20) + n
+
+    upgrade(client, 0)
+    with node.client() as reader:
+        for n in range(1, 6):
+            before = calls(node, "exists")
+            reader.send(encode("FCALL_RO", "sizes", 1, "large"))
+            wait_until("the function runs", lambda: calls(node, "exists") > before, pause=0.001)
+            upgrade(client, n)
+            of_function, of_data = reader.read()
+            assert of_function == of_data
+
+
 def test_a_new_function_waits_for_the_script_of_its_transaction(node, client):
     client.pipeline([load_version(1), ("MSET", "version", 1)])
     script = "redis.call('set', 'a', 1) redis.call('set', 'held', 1) redis.call('set', 'version', 2)"
