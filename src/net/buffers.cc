@@ -20,10 +20,9 @@ namespace kiwi::net {
 namespace {
 
 constexpr size_t kSmallestOwnBlock = 256;
-// kAheadBytes is the size of a read-ahead block. A block with fewer than kAheadRoomMin free bytes
-// is not worth another read. Each block leaves its first kSlabCarryMax bytes free for the
-// incomplete request at the end of the previous block.
-constexpr size_t kAheadBytes = size_t{1} << 20;
+// A read-ahead block with fewer than kAheadRoomMin free bytes is not worth another read. Each block
+// leaves its first kSlabCarryMax bytes free for the incomplete request at the end of the previous
+// block.
 constexpr size_t kAheadRoomMin = 4096;
 // Blocks of this size or more are memory-mapped, so that they can grow without being copied.
 // Copying 64 MB would stall the loop for 50 ms.

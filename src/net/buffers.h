@@ -109,6 +109,8 @@ class InputBuffer {
   // block. If the remaining bytes are in the loop's `slab`, or in a block that is much too large,
   // it copies them to a block of the right size.
   void Park(const InputBlock& slab);
+  // The size of a block for reading ahead. One read may fill it.
+  static constexpr size_t kAheadBytes = size_t{1} << 20;
   // Reserves space for reading ahead, after all the bytes received so far. Does not change data().
   void ReserveAhead();
   bool has_ahead() const { return !ahead_.empty(); }

@@ -78,9 +78,10 @@ bool ClientBuffers::AwaitReader(size_t input, int64_t now_ns) {
     unread_since_ns_ = now_ns;
     backpressure_.unread.Begin(now_ns);
   }
-  // The last eighth of the account stays free for the requests and replies of other clients.
+  // A quarter of the account stays free for other clients, whose large requests and replies cannot
+  // use the last eighth.
   memory::Account& account = memory::Account::OfProcess();
-  return input < InputLimit() && account.Available() > account.Capacity() / 8;
+  return input < InputLimit() && account.Available() > account.Capacity() / 4;
 }
 
 bool ClientBuffers::EndAwaitingReader(int64_t now_ns) {

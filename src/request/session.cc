@@ -525,7 +525,7 @@ bool Session::OverInputLimit() {
 void Session::AwaitReader(int64_t now_ns) {
   const size_t input = connection_->input().size();
   if (buffers_.AwaitReader(input, now_ns) && !parser_.failed() && !state_.closing() &&
-      parser_.ReserveAhead(input + kMaxInputAhead)) {
+      parser_.ReserveAhead(input + net::InputBuffer::kAheadBytes)) {
     connection_->SetReadHint(net::Connection::kReadAhead);
     connection_->ResumeReading();
   } else {

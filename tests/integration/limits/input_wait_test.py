@@ -1,6 +1,7 @@
 """Input that waits for memory: its order, its circuits, and what it never waits for."""
 import concurrent.futures
 import contextlib
+import selectors
 import socket
 import time
 
@@ -101,6 +102,30 @@ def test_the_beginnings_of_waiting_requests_do_not_exhaust_the_container(contain
             client.send(beginning)
             assert operator.command("PING") == "PONG"
         assert int(info(operator, "memory")["mem_input_refusals"]) > 0
+
+
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("count, others_bytes", [(8, 2 * MB), (300, 1000)])
+def test_writers_that_never_read_leave_room_for_others(contained, count, others_bytes):
+    """The unread replies of very many take the room for large requests, until the node closes these clients."""
+    ok(contained.command(*WRITE))
+    stream = (encode("GET", "page") + encode("EXISTS", bytes(4000))) * 256
+    with contextlib.ExitStack() as stack:
+        other = stack.enter_context(contained.client())
+        sent = {stack.enter_context(contained.client()).sock: 0 for _ in range(count)}
+        with selectors.DefaultSelector() as writable:
+            for sock in sent:
+                sock.setblocking(False)
+                writable.register(sock, selectors.EVENT_WRITE)
+            while ready := writable.select(0.3):
+                for key, _ in ready:
+                    try:
+                        sent[key.fileobj] += key.fileobj.send(stream[sent[key.fileobj] % len(stream):])
+                    except ConnectionError:
+                        writable.unregister(key.fileobj)
+                assert other.command("EXISTS", bytes(others_bytes)) == 0
+        assert sum(sent.values()) > CONTAINER_BYTES // 4
+        wait_until("a large request fits", lambda: other.command("SET", "upload", bytes(2 * MB)) == "OK", pause=0.2)
 
 
 def test_large_requests_go_by_priority_and_then_by_arrival(node):
