@@ -15,6 +15,7 @@ constexpr int64_t kSuccessTenths = 1;
 constexpr int64_t kFailureTenths = 5;
 // Longer than the time between two overshoots of that limit, for timeouts of up to two windows.
 constexpr int64_t kWindowsWithoutFailure = 10;
+constexpr uint64_t kRequestsPerTolerableFailure = 10;
 
 }  // namespace
 
@@ -154,8 +155,12 @@ void CircuitBreaker::BeginProbing(size_t l) {
 bool CircuitBreaker::HasRecovered(const Level& level) const {
   // The limit grows slowly if requests are slow, and must not refuse patient clients for long.
   if (now_ms_ - level.failed_ms >= kWindowsWithoutFailure * options_.window_ms) return true;
-  return now_ms_ - std::max(level.refused_ms, level.failed_ms) >= options_.window_ms &&
-         (level.probes_passed >= options_.probe_count || level.probes_out == 0);
+  if (now_ms_ - level.refused_ms < options_.window_ms) return false;
+  const bool probed = level.probes_passed >= options_.probe_count;
+  if (now_ms_ - level.failed_ms >= options_.window_ms) return probed || level.probes_out == 0;
+  // A trickle of failures would wear the limit down until it refuses healthy requests.
+  const BreakerCounts counts = Sum(static_cast<size_t>(&level - levels_.data()), 0);
+  return probed && kRequestsPerTolerableFailure * counts.failed() < counts.requests();
 }
 
 // Opens the levels that have too many failures. Starts with Low, so that if two levels fail at

@@ -203,6 +203,21 @@ TEST(CircuitBreaker, TheLimitStopsGrowingOnceItRefusesNobody) {
   EXPECT_LT(Probe(breaker, ProbeResult::kProvedNothing, 60'000), 20U);
 }
 
+TEST(CircuitBreaker, ClosesDespiteATrickleOfFailures) {
+  for (const int64_t one_in : {4, 50}) {
+    CircuitBreaker breaker(Options());
+    OpenLow(breaker, 100);
+    for (int64_t request = 1; request < 200; ++request) {
+      const int64_t now_ms = 600 + 10 * request;
+      const bool fails = request % one_in == 0;
+      breaker.EndProbe(kLow, breaker.Admit(kLow, true, now_ms).probe,
+                       fails ? ProbeResult::kFailed : ProbeResult::kSucceeded, now_ms);
+      breaker.Record(kLow, fails ? Counts(0, 1) : Counts(1, 0), now_ms);
+    }
+    EXPECT_EQ(breaker.state(kLow) == kClosed, one_in == 50);
+  }
+}
+
 TEST(CircuitBreaker, ClosesIfClientsLeaveWithoutAQueue) {
   CircuitBreaker breaker(Options());
   OpenLow(breaker, 100);
