@@ -81,8 +81,11 @@ void UserShares::OnPassEnded(const UserMeter& meter, const Batch& batch, int64_t
     Bump(cell.log_ns, ns);
   }
   Bump(cell.load_ns, ns + kLoadOfPassNs + batch.outcome.reply_bytes() / kNetworkBytesPerNs);
-  // The request may have arrived before the flood was recognised, and waited behind it since.
-  if (!meter.account()->noticed.load(std::memory_order_relaxed)) [[unlikely]]
+  // The request may have arrived before the flood was recognised, and waited behind it since. A
+  // short one must not count twice, or a health check would seem a steady user.
+  constexpr int64_t kWaitedNs = 100 * kNsPerMs;
+  if (!meter.account()->noticed.load(std::memory_order_relaxed) &&
+      now_ns - batch.submission.since_ns >= kWaitedNs) [[unlikely]]
     NoteRequest(meter.account(), now_ns);
 }
 
