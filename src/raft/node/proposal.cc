@@ -6,18 +6,6 @@
 #include "base/check.h"
 
 namespace kiwi::raft {
-namespace {
-
-// Returns how much of the window of the limited priorities a proposal takes. The window is half as
-// wide again for Heavy, because a window of its own would leave Low no floor. It is three times as
-// wide for lone writes, most of whose cost is their reply.
-int64_t ShareOfWindow(scheduler::Priority priority, int64_t cost_ns) {
-  constexpr int64_t kLoneWriteNsMax = 16'000;
-  if (priority != scheduler::Priority::kHeavy) return cost_ns;
-  return cost_ns - (cost_ns < kLoneWriteNsMax ? 2 : 1) * (cost_ns / 3);
-}
-
-}  // namespace
 
 size_t Proposal::record_bytes() const {
   const Splices* const spliced = splices();
@@ -114,8 +102,10 @@ size_t ProposalQueue::TakeOthers(size_t max_bytes, const LogWindow::Room& room,
     picker_.Charge(turn, cost_ns, Waiting());  // A blocked priority earns its floor too.
     if (!fits) break;
     bytes += next;
+    // The window is half as wide again for Heavy. A window of its own would leave Low no floor.
     if ((room.limited & SetOf(turn.priority)) != 0)
-      taken->limited_ns += ShareOfWindow(turn.priority, cost_ns);
+      taken->limited_ns +=
+          cost_ns - (turn.priority == scheduler::Priority::kHeavy ? cost_ns / 3 : 0);
     taken->high_client |= turn.priority == scheduler::Priority::kHigh && proposal->has_client();
     out->push_back(proposal);
     remote_ -= proposal->remote();
