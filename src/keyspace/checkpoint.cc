@@ -561,7 +561,10 @@ namespace {
 // that a KeyCursor still reads is freed when that cursor ends.
 void FreeAllKeys(Keyspace::Impl& keyspace) {
   for (std::shared_ptr<Database>& database : keyspace.databases) {
-    database = std::make_shared<Database>(keyspace.next_database_id++);
+    // Declared before the lock, so that the old keys are freed after its release.
+    auto other = std::make_shared<Database>(keyspace.next_database_id++);
+    MutexLock lock(keyspace.layout_mu);
+    database.swap(other);
   }
   // Return the freed pages to the kernel. The allocator would keep them in the arenas of other
   // threads, where the loader threads cannot reuse them.
