@@ -14,7 +14,7 @@
 // that state in one of these ways:
 //   - It opens again if a probe fails before any has succeeded, or if the limit falls to 0.
 //   - It closes if the limit falls to 0 because of a kLate probe.
-//   - It closes after a window without a refusal or failure, or ten windows without a failure.
+//   - It closes after a window with no refusal and few failures, or ten windows without a failure.
 #pragma once
 
 #include <array>
