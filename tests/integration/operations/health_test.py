@@ -793,11 +793,17 @@ def test_clients_overlap_the_end_of_a_replay(sharded):
         count = fill_log(client, node)
     node.kill()
     await_loading(node.start(wait=False))
-    commands = ["INFO everything", "RAFT.STATUS", "ROLE", "LASTSAVE", "CONFIG GET *", "PUBLISH channel message",
+    commands = ["INFO everything", "RAFT.STATUS", "ROLE", "LASTSAVE", "CONFIG GET *",
                 "CLUSTER INFO", "CLUSTER NODES", "SHARD STATUS", "SENTINEL MASTERS"]
     actions = [functools.partial(node.command, *line.split()) for line in commands]
-    with repeating(*actions, lambda: probe(node, "/metrics"), pause=0.02):
+
+    def publish():
+        with contextlib.suppress(ConnectionError):  # A publisher is disconnected where others get LOADING.
+            assert node.command("PUBLISH", "channel", "message") == 0
+
+    with repeating(*actions, publish, lambda: probe(node, "/metrics"), pause=0.02):
         wait_until("the replay ends", lambda: node.command("GET", "n") == count, PROCESS_SECONDS)
+    assert node.command("PUBLISH", "channel", "message") == 0
 
 
 def test_a_stop_does_not_wait_for_the_replay():
