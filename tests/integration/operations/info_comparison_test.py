@@ -34,7 +34,7 @@ LEFT_OUT = {
 # The fields that only Kiwi has, apart from those in its own sections.
 ADDED = (r"kiwi_(version|run_id)|mem_account_capacity|mem_\w+_(reserved|refusals)|(max|used_)memory_protected|"
          r"used_memory_(private.*|raft_log|backends|db_\d+)|checkpoint_.*|follower_reads_.*|search_.*|module")
-OWN_SECTIONS = ("runtime", "tiering", "raft", "health")
+OWN_SECTIONS = ("runtime", "tiering", "raft", "health", "userstats")
 # These depend on the commands that a server has seen, and on the number of its replicas.
 VARYING = r"(cmdstat|errorstat|latency_percentiles)_.*|slave[1-9]"
 # These values are free text.
