@@ -158,7 +158,9 @@ bool CircuitBreaker::HasRecovered(const Level& level) const {
   if (now_ms_ - level.refused_ms < options_.window_ms) return false;
   const bool probed = level.probes_passed >= options_.probe_count;
   if (now_ms_ - level.failed_ms >= options_.window_ms) return probed || level.probes_out == 0;
-  // A trickle of failures would wear the limit down until it refuses healthy requests.
+  // A trickle of failures would wear the limit down until it refuses healthy requests. A mild
+  // overload looks the same for one window.
+  if (now_ms_ - level.refused_ms < 2 * options_.window_ms) return false;
   const BreakerCounts counts = Sum(static_cast<size_t>(&level - levels_.data()), 0);
   return probed && kRequestsPerTolerableFailure * counts.failed() < counts.requests();
 }

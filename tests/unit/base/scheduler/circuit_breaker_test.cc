@@ -207,7 +207,7 @@ TEST(CircuitBreaker, ClosesDespiteATrickleOfFailures) {
   for (const int64_t one_in : {4, 50}) {
     CircuitBreaker breaker(Options());
     OpenLow(breaker, 100);
-    for (int64_t request = 1; request < 200; ++request) {
+    for (int64_t request = 1; request < 240; ++request) {
       const int64_t now_ms = 600 + 10 * request;
       const bool fails = request % one_in == 0;
       breaker.EndProbe(kLow, breaker.Admit(kLow, true, now_ms).probe,
