@@ -98,6 +98,12 @@ class PoisonSimulation {
     if (random_.OneIn(4)) return Report(node);
     if (random_.OneIn(8)) return Checkpoint(node);
     Apply(node);
+    // Reading the log is much faster than a restart. At one entry for each step, a record that
+    // fails only at times would get too few retries within the steps that healing may take.
+    while (healing_ && node.up && !node.tracker.may_apply() &&
+           node.tracker.seen() < std::min(commit_, node.last_index)) {
+      Apply(node);
+    }
   }
 
   // --- Nodes ---
