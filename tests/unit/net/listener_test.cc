@@ -168,8 +168,8 @@ TEST_F(ListenerTest, PausesWhenOutOfDescriptors) {
   Client first = ConnectTcp("127.0.0.1", listener.port());
   EXPECT_EQ(first.Receive(4), "tcp ");
   Client second(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  // Log a line now, because sanitizers need a descriptor on the logger's first use.
-  KIWI_LOG(kInfo, "the test takes all descriptors away");
+  // Sanitizers need a descriptor when the logger is first used, and when its buffer first grows.
+  KIWI_LOG(kInfo, "the test takes all descriptors away {}", std::string(1000, '.'));
   rlimit limit{};
   ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &limit), 0);
   rlimit none = limit;
