@@ -164,6 +164,7 @@ bool Node::AwaitTick() {
 }
 
 void Node::RunTicks() {
+  ObserveProgress();  // Or a pause of the process before the first tick would go unnoticed.
   while (AwaitTick()) {
     if (driver_.Tick() && options_.log_on_disk) applier_.RequestCheckpoint(MayBlock::kNo);
     ObserveProgress();
