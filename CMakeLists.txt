@@ -1,4 +1,4 @@
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(kiwi VERSION 0.14.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
@@ -9,7 +9,7 @@ set(KIWI_SANITIZE "" CACHE STRING "address (with undefined), thread, fuzzer, cov
 if(NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE RelWithDebInfo)
 endif()
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_SCAN_FOR_MODULES OFF)
@@ -21,6 +21,7 @@ set(CMAKE_CXX_FLAGS_RELEASE "${CMAKE_CXX_FLAGS_RELWITHDEBINFO}")
 set(CMAKE_INTERPROCEDURAL_OPTIMIZATION_RELEASE ON)
 
 include(GNUInstallDirs)
+include(deps/compiler.cmake)
 include(deps/ccache.cmake)
 include(deps/dependencies.cmake)
 
@@ -38,12 +39,9 @@ endif()
 add_compile_options(-Wno-missing-field-initializers)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   add_compile_options(-Wthread-safety -Wreserved-identifier)
-  # std::stable_sort of libstdc++ 12 calls a function that the same library deprecates.
-  add_compile_options(-Wno-deprecated-declarations)
 else()
-  # g++ 12 reports overlaps and overflows in std::string that do not exist (its bug 105651).
-  add_compile_options(-Wno-restrict -Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread
-                      -Wno-maybe-uninitialized)
+  # After inlining, g++ reports these faults on paths that cannot be taken. The sanitizers find the real ones.
+  add_compile_options(-Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread -Wno-maybe-uninitialized)
   # Link-time optimisation repeats that analysis.
   add_link_options(-Wno-stringop-overread)
   # g++ treats the sources of a unity build as headers, and objects to their anonymous namespaces.
@@ -58,7 +56,7 @@ add_link_options(-Wl,--build-id -Wl,--as-needed)
 # scripts would be charged differently than on other nodes.
 find_program(MOLD_PROGRAM mold)
 if(MOLD_PROGRAM AND NOT CMAKE_CROSSCOMPILING AND NOT CMAKE_BUILD_TYPE STREQUAL "Release")
-  add_link_options(-fuse-ld=mold)
+  set(CMAKE_LINKER_TYPE MOLD)
 endif()
 
 # These are Debian's hardening flags. _FORTIFY_SOURCE needs optimisation, and sanitizers make the same

@@ -29,6 +29,8 @@ export PYTHONPATH := $(CURDIR)/tests
 # The order of a set must not change a randomized test, and pytest's workers share the cached bytecode.
 export PYTHONHASHSEED = 0
 unexport PYTHONDONTWRITEBYTECODE
+# deps/toolchain.sh puts the tools there of which the system has no recent version.
+export PATH := $(CURDIR)/.cache/bin:$(PATH)
 
 # No target is a file. Ninja builds in parallel; the targets themselves share the build directory.
 .PHONY: $(shell sed -n 's/^\([a-z][a-z0-9 -]*\):.*/\1/p' Makefile)
@@ -37,33 +39,34 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@awk -F':.*## ' '/^### /{print "\n" substr($$0, 5)} /^[a-z-]+:.*## /{printf "  %-17s %s\n", $$1, $$2}' Makefile
 
-configure-server:
+toolchain:
 	@deps/install.sh build
+	@deps/toolchain.sh gcc cmake
+
+configure-server: toolchain
 	@test -f build/build.ninja || $(CONFIGURE) default -DBUILD_TESTING=OFF
 	@test -f $(SERVER) || echo "The first build takes $(call minutes,450) to $(call minutes,1200) minutes on $(JOBS) cores."
 
-test-deps:
-	@deps/install.sh build test
+test-deps: toolchain
+	@deps/install.sh test
 	@JOBS=$(JOBS) deps/reference.sh
 
-# Debian's npm conflicts with other distributions of Node.js, so an existing one stays.
 npm:
-	@command -v npm >/dev/null || deps/install.sh npm
+	@deps/toolchain.sh node
 
 configure-tests: test-deps
 	@$(CONFIGURE) default -DBUILD_TESTING=ON
 
 # CMake would drop the options of the preset if the folder was made with another compiler, hence --fresh.
-configure-asan configure-tsan configure-fuzz: configure-%:
-	@deps/install.sh build test bench sanitizers
+configure-asan configure-tsan configure-fuzz: configure-%: toolchain
+	@deps/install.sh test bench sanitizers
 	@$(CONFIGURE) $* --fresh
 
-release:
-	@deps/install.sh build
+release: toolchain
 	@$(CONFIGURE) release
 	@$(NINJA) build-release kiwi-server kiwi-ctl
 
-arm64:
+arm64: toolchain
 	@deps/arm64.sh
 	@$(CONFIGURE) arm64
 	@$(NINJA) build-arm64 kiwi-server
@@ -162,7 +165,7 @@ check-coverage: test-deps ## measure the line coverage of the unit tests and the
 
 fmt: ## format all C++ files in place
 	@deps/install.sh check
-	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-19 -i
+	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-22 -i
 
 docs: test-deps programs ## generate docs/reference
 	@$(PYTHON) utils/generate_reference.py --server $(SERVER) $(ARGS)

@@ -1,7 +1,7 @@
 # The toolchain of the preset arm64. deps/arm64.sh provides the compiler and the libraries.
 set(CMAKE_SYSTEM_NAME Linux)
 set(CMAKE_SYSTEM_PROCESSOR aarch64)
-set(CMAKE_CXX_COMPILER aarch64-linux-gnu-g++)
+cmake_path(SET CMAKE_CXX_COMPILER NORMALIZE ${CMAKE_CURRENT_LIST_DIR}/../.cache/g++-arm64/bin/aarch64-conda-linux-gnu-g++)
 
 cmake_path(SET CMAKE_SYSROOT NORMALIZE ${CMAKE_CURRENT_LIST_DIR}/../.cache/arm64)
 if(NOT EXISTS ${CMAKE_SYSROOT})

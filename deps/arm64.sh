@@ -1,6 +1,6 @@
 #!/bin/bash
-# Prepares a Debian host for the preset arm64: installs the cross compiler and qemu-user, and provides the arm64 builds
-# of Kiwi's libraries in .cache/arm64. Run a program with `qemu-aarch64 -L .cache/arm64 PROGRAM`.
+# Prepares a Debian host for the preset arm64: installs qemu-user, and provides a cross compiler in .cache/g++-arm64
+# and the arm64 builds of Kiwi's libraries in .cache/arm64. Run a program with `qemu-aarch64 -L .cache/arm64 PROGRAM`.
 #
 # The libraries are only unpacked, because installing them would replace some of the host's packages. They stay in the
 # user's cache folder, under a hash of this script, their list and the host's release, for other checkouts.
@@ -9,10 +9,11 @@ cd "$(dirname "$0")/.."
 
 source /etc/os-release
 if [[ $ID != debian ]]; then
-  echo "deps/arm64.sh: the cross build needs Debian, whose compiler matches these libraries; use a container" >&2
+  echo "deps/arm64.sh: the cross build needs Debian, from which it takes the libraries; use a container" >&2
   exit 1
 fi
 deps/install.sh build arm64
+deps/conda.sh g++-arm64 'gxx_impl_linux-aarch64>=15'
 
 mapfile -t libraries < <(deps/install.sh --list build | grep -e '-dev$' | grep -vx -e dpkg-dev -e 'liblua.*')
 key=$(cat deps/arm64.sh /etc/os-release - <<<"${libraries[*]}" | sha256sum | cut -c-16)

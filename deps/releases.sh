@@ -1,6 +1,7 @@
 #!/bin/bash
 # Builds earlier versions from the history: deps/releases.sh [all | VERSION...]. The default is the last release.
 # Each goes to .cache/releases/VERSION, without optimisation, because compiling takes longer than its tests.
+# The compiler is Debian's, as it was for their users, unless CXX names another.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,6 +18,8 @@ readonly releases='0.9 122172dd
 last=$(tail -n 1 <<<"$releases" | cut -d ' ' -f 1)
 [[ $* != all ]] || set -- $(cut -d ' ' -f 1 <<<"$releases")
 deps/install.sh build releases
+deps/toolchain.sh cmake
+PATH=$PWD/.cache/bin:$PATH
 
 for version in "${@:-$last}"; do
   commit=$(awk -v version="$version" '$1 "" == version {print $2}' <<<"$releases")
@@ -26,7 +29,7 @@ for version in "${@:-$last}"; do
   rm -rf "$folder"
   mkdir -p "$folder"
   git archive "$commit" | tar -x -C "$folder"
-  cmake --log-level=ERROR -G Ninja -S "$folder" -B "$folder/build" -DBUILD_TESTING=OFF -DCMAKE_BUILD_TYPE=None \
+  CXX=${CXX:-/usr/bin/g++} cmake --log-level=ERROR -G Ninja -S "$folder" -B "$folder/build" -DBUILD_TESTING=OFF -DCMAKE_BUILD_TYPE=None \
     -DCMAKE_CXX_FLAGS="-O0 -DNDEBUG -w ${CXXFLAGS:-}" >/dev/null
   # Only the last release shares a cluster with this build, which its kiwi-ctl may then have to manage.
   ninja -j"${JOBS:-$(utils/processors.sh)}" -C "$folder/build" kiwi-server $([[ $version != "$last" ]] || echo kiwi-ctl)

@@ -105,7 +105,7 @@ def main():
                 clang().check_includes(paths(sources), None if args.all else INCLUDES_SOURCES_MAX))
 
     checks = {
-        "format": lambda: run_tool("clang-format-19", "--dry-run", "-Werror", "--ferror-limit=1", *cpp),
+        "format": lambda: run_tool("clang-format-22", "--dry-run", "-Werror", "--ferror-limit=1", *cpp),
         "layers": lambda: check_layers.check(ROOT) + check_file_layer(cpp),
         "readme": lambda: check_readme(cpp),
         "links": lambda: check_links.check(ROOT, cpp + [name for name in files if name.endswith(".md")]),

@@ -16,8 +16,8 @@ import typing
 
 from check_layers import INCLUDE, ROOT
 
-CLANG = "clang++-19"
-CLANG_TIDY = "clang-tidy-19"
+CLANG = "clang++-22"
+CLANG_TIDY = "clang-tidy-22"
 CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "kiwi" / "lint"
 # The gate needs these targets anyway, so building them is the cheapest way to get their warnings.
 BUILT = ["kiwi-server", "kiwi-ctl"]

@@ -212,7 +212,7 @@ def tidy(tmp_path, write):
 
     def run(lines):
         check_clang.includes.cache_clear()
-        units = [check_clang.Unit(unit, ["-std=c++20"], "unity.o")]
+        units = [check_clang.Unit(unit, ["-std=c++23"], "unity.o")]
         problems = check_tidy.Tidy(tmp_path, units, unit.parent, tmp_path / "cache", jobs=1).check(lines)
         return [problem.splitlines()[0] for problem in problems]
     return run

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Usage: utils/fresh_root.sh [--keep] RELEASE[:user]...
 #
-# Tries `make run` and `make test` of the commit HEAD on a minimal Debian system that has nothing but make, and prints
-# how long they take. In between, it checks that a write survives kill -9. The commands run as root; with ":user", as in
-# "bookworm:user", they run as an ordinary user with sudo. The script itself needs root or sudo.
+# Tries `make run` and `make test` of the commit HEAD on a minimal Debian system that has nothing but make and the
+# host's micromamba, and prints how long they take. In between, it checks that a write survives kill -9. The commands run
+# as root; with ":user", as in "bookworm:user", they run as an ordinary user with sudo. The script needs root or sudo.
 #
 # The system is created in /var/tmp from the host's mirror (or MIRROR). It stays there after a failure or with --keep.
 # All mounts and processes live in private namespaces and end with the run, so `rm -rf` is always safe afterwards.
@@ -46,6 +46,7 @@ create_system() {
   utils/minimal_root.sh "$release" "$root" "$packages" >"$work/debootstrap.log" 2>&1 ||
     die "debootstrap failed; see $work/debootstrap.log"
   tar -xf "$work/tree.tar" -C "$root"
+  install "$work/micromamba" "$root/usr/bin"
   if [[ $user != root ]]; then
     inside root useradd --create-home "$user"
     inside root chown -R "$user:" /kiwi
@@ -108,9 +109,10 @@ test_release() {
 }
 
 main() {
-  local keep=false status=0 summary="" commit target user work
+  local keep=false status=0 summary="" commit micromamba target user work
   if [[ ${1:-} == --keep ]]; then keep=true && shift; fi
   (($#)) || die "usage: utils/fresh_root.sh [--keep] RELEASE[:user]..."
+  micromamba=$(command -v micromamba) || die "micromamba is missing"
   deps/install.sh fresh
   deps/reference.sh
   commit=$(git rev-parse HEAD)
@@ -121,6 +123,7 @@ main() {
     [[ $target != *:user ]] || user=tester
     work=$(mktemp -d /var/tmp/kiwi-fresh.XXXXXX)
     touch "$work/report"
+    cp "$micromamba" "$work/micromamba"
     git archive --prefix=kiwi/ -o "$work/tree.tar" "$commit"
     if as_root unshare --mount --pid --mount-proc --kill-child \
       "$self" --test-release "${target%:user}" "$user" "$work"; then

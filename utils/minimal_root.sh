@@ -1,7 +1,8 @@
 #!/bin/bash
 # Usage: utils/minimal_root.sh RELEASE FOLDER [PACKAGE,...]
 #
-# Creates a minimal Debian system in FOLDER from the host's mirror (or MIRROR), with the host's settings for apt.
+# Creates a minimal Debian system in FOLDER from the host's mirror (or MIRROR), with the host's settings for apt and its
+# own certificate authorities.
 # It needs root and the group `fresh` of deps/packages.txt.
 set -euo pipefail
 readonly release=$1 root=$2
@@ -21,5 +22,6 @@ unshare --mount debootstrap --variant=minbase --force-check-gpg ${packages:+"--i
   "$release" "$root" "$mirror"
 apt-config dump Acquire::http Acquire::https Acquire::Check-Date Acquire::Check-Valid-Until \
   >"$root/etc/apt/apt.conf.d/90host"
+[[ ! -d /usr/local/share/ca-certificates ]] || cp -r --parents /usr/local/share/ca-certificates "$root"
 cp /etc/hosts "$root/etc/hosts"
 rm -f "$root"/var/cache/apt/archives/*.deb

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        image: ["debian:12", "debian:13", "ubuntu:24.04"]
+        image: ["debian:12", "debian:13", "ubuntu:26.04"]
         runner: [ubuntu-24.04]
         include:
           - image: debian:13
@@ -39,6 +39,9 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - name: Restore objects, lint results and the reference server
         uses: actions/cache/restore@v4
         with:

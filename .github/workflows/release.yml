@@ -36,6 +36,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make ${{ matrix.target }} TAG="$GITHUB_REF_NAME" REVISION=1.deb${{ matrix.debian }} ARGS="--isolation chroot"
         env:
           # The container's own file system is an overlay, on which no further one can be mounted.

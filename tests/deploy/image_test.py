@@ -45,7 +45,7 @@ def services():
 
 @pytest.fixture(scope="module")
 def podman(tmp_path_factory, services):
-    """An engine with the image kiwi. The host's Prometheus and an idle process stand in for the other images."""
+    """An engine with the image kiwi. Programs of the host and an idle process stand in for the other images."""
     folder = tmp_path_factory.mktemp("podman")
     engine = Podman(folder)
 
@@ -55,6 +55,7 @@ def podman(tmp_path_factory, services):
                       ("commit", "--rm", container, name)):
             run("buildah", *words, env=engine.environment)
     derive("localhost/base", "scratch", [(debian.minimal_root(), "/")])
+    derive("docker.io/mambaorg/micromamba:2", "scratch", [(shutil.which("micromamba"), "/bin/")])
     derive(f"docker.io/{services['prometheus']['image']}", "localhost/base",
            [(shutil.which("prometheus"), "/usr/bin/")], '--entrypoint=["prometheus"]', "--user=65534")
     derive(f"docker.io/{services['grafana']['image']}", "localhost/base", [],

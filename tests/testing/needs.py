@@ -22,7 +22,7 @@ PROBES = {
     "fuse": lambda: _succeeds("sh", "-c", "test -c /dev/fuse && : <>/dev/fuse"),
     "ptrace": lambda: _succeeds("strace", "true"),
     "ccache": lambda: _succeeds("ccache", "--version"),
-    "linters": lambda: _succeeds("clang-tidy-19", "--version") and _succeeds("mypy", "--version"),
+    "linters": lambda: _succeeds("clang-tidy-22", "--version") and _succeeds("mypy", "--version"),
 }
 
 

@@ -2,6 +2,7 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <bit>
 #include <cstring>
 
 #include "base/coding.h"
@@ -48,7 +49,7 @@ std::string_view RecordName(std::string_view key) {
 
 EntryKey::EntryKey(LogIndex index) {
   bytes_[0] = kEntriesBegin[0];
-  const uint64_t big_endian = __builtin_bswap64(index);
+  const uint64_t big_endian = std::byteswap(index);
   std::memcpy(bytes_.data() + 1, &big_endian, sizeof(big_endian));
 }
 

@@ -67,7 +67,7 @@ int RotateLeft(lua_State* L) {
 int RotateRight(lua_State* L) {
   return Shift(L, [](uint32_t bits, int n) { return std::rotr(bits, n); });
 }
-int SwapBytes(lua_State* L) { return Push(L, __builtin_bswap32(Bits(L, 1))); }
+int SwapBytes(lua_State* L) { return Push(L, std::byteswap(Bits(L, 1))); }
 
 // Implements bit.tohex. A negative number of digits selects upper case.
 int ToHex(lua_State* L) {
