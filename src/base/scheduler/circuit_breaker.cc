@@ -8,11 +8,12 @@ namespace {
 
 constexpr size_t kHighest = static_cast<size_t>(Priority::kHigh);  // highest level that can open
 
-// Changes of a half-open level's limit, in tenths of a probe. They balance where one probe in six
-// fails, whatever the clients' timeouts and the cost of their requests are.
-constexpr int64_t kProbeTenths = 10;
-constexpr int64_t kSuccessTenths = 1;
-constexpr int64_t kFailureTenths = 5;
+// Changes of a half-open level's limit, in percent of a probe. They balance where one probe in 14
+// fails, whatever the clients' timeouts and the cost of their requests are. That share of the log's
+// capacity is lost, because a write is applied even if its client has left.
+constexpr int64_t kProbePercent = 100;
+constexpr int64_t kSuccessPercent = 4;
+constexpr int64_t kFailurePercent = 50;
 // Longer than the time between two overshoots of that limit, for timeouts of up to two windows.
 constexpr int64_t kWindowsWithoutFailure = 10;
 constexpr uint64_t kRequestsPerTolerableFailure = 10;
@@ -84,7 +85,7 @@ CircuitBreaker::Admission CircuitBreaker::Admit(Priority priority, bool may_prob
   Level& level = levels_[Index(priority)];
   if (level.state == BreakerState::kClosed) return {};
   if (level.state == BreakerState::kOpen || !may_probe ||
-      static_cast<int64_t>(level.probes_out) >= level.limit_tenths / kProbeTenths) {
+      static_cast<int64_t>(level.probes_out) >= level.limit_percent / kProbePercent) {
     level.refused_ms = now_ms_;
     return {.verdict = Verdict::kRefused};
   }
@@ -114,12 +115,12 @@ void CircuitBreaker::EndProbe(Priority priority, uint64_t probe, ProbeResult res
   if (result == ProbeResult::kSucceeded) {
     ++level.probes_passed;
     // A limit that refuses nobody must not grow, or it could not stop the next overload.
-    if (now_ms_ - level.refused_ms < options_.window_ms) level.limit_tenths += kSuccessTenths;
+    if (now_ms_ - level.refused_ms < options_.window_ms) level.limit_percent += kSuccessPercent;
     return;
   }
   level.failed_ms = now_ms_;
-  level.limit_tenths -= kFailureTenths;
-  const bool admits_none = level.limit_tenths < kProbeTenths;
+  level.limit_percent -= kFailurePercent;
+  const bool admits_none = level.limit_percent < kProbePercent;
   if (result == ProbeResult::kFailed && (admits_none || level.probes_passed == 0)) {
     Open(l, BreakerCause::kProbeFailed, {});
   } else if (admits_none) {
@@ -147,7 +148,7 @@ void CircuitBreaker::BeginProbing(size_t l) {
   Level& level = levels_[l];
   level.probe = next_probe_++;
   level.probes_out = level.probes_passed = 0;
-  level.limit_tenths = kProbeTenths * static_cast<int64_t>(options_.probe_count);
+  level.limit_percent = kProbePercent * static_cast<int64_t>(options_.probe_count);
   level.refused_ms = level.failed_ms = now_ms_;
   Change(l, BreakerState::kHalfOpen, BreakerCause::kOpenTimeOver, {});
 }

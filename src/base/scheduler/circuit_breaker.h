@@ -14,7 +14,8 @@
 // that state in one of these ways:
 //   - It opens again if a probe fails before any has succeeded, or if the limit falls to 0.
 //   - It closes if the limit falls to 0 because of a kLate probe.
-//   - It closes after a window with no refusal and few failures, or ten windows without a failure.
+//   - It closes after a window with no refusal and no failure, two windows with no refusal and few
+//     failures, or ten windows without a failure.
 #pragma once
 
 #include <array>
@@ -148,7 +149,7 @@ class CircuitBreaker {
     uint64_t probe = 0;  // number of the current half-open period
     uint64_t probes_out = 0;
     uint64_t probes_passed = 0;
-    int64_t limit_tenths = 0;  // of probes_out
+    int64_t limit_percent = 0;  // of probes_out
     // The last refusal and failure of the half-open period, or its start.
     int64_t refused_ms = 0;
     int64_t failed_ms = 0;

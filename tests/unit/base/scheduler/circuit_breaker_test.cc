@@ -193,6 +193,19 @@ TEST(CircuitBreaker, TheLimitGrowsWithSuccessesAndShrinksWithFailures) {
   EXPECT_EQ(breaker.state(kLow), kOpen);
 }
 
+TEST(CircuitBreaker, TheLimitShrinksWhileOneProbeInTenFails) {
+  CircuitBreaker breaker(Options());
+  OpenLow(breaker, 100);
+  while (Probe(breaker, ProbeResult::kSucceeded, 600) < 100) {
+  }
+  const size_t before = Probe(breaker, ProbeResult::kProvedNothing, 600);
+  for (int request = 1; request <= 1000; ++request) {
+    breaker.EndProbe(kLow, breaker.Admit(kLow, true, 600).probe,
+                     request % 10 == 0 ? ProbeResult::kFailed : ProbeResult::kSucceeded, 600);
+  }
+  EXPECT_LT(Probe(breaker, ProbeResult::kProvedNothing, 600), before);
+}
+
 TEST(CircuitBreaker, TheLimitStopsGrowingOnceItRefusesNobody) {
   CircuitBreaker breaker(Options());
   OpenLow(breaker, 100);
