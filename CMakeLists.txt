@@ -1,4 +1,8 @@
 cmake_minimum_required(VERSION 4.4)
+# CMake would prefer c++, which may still be the system's older compiler.
+if(NOT CMAKE_CXX_COMPILER AND NOT DEFINED ENV{CXX})
+  set(CMAKE_CXX_COMPILER g++)
+endif()
 project(kiwi VERSION 0.14.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
@@ -65,7 +69,7 @@ add_link_options(LINKER:-z,relro,-z,now)
 if(CMAKE_BUILD_TYPE MATCHES "Rel" AND NOT KIWI_SANITIZE)
   add_compile_options(-fPIE -fstack-protector-strong -fstack-clash-protection -Werror=format-security
                       -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
-  add_link_options(-pie)
+  string(APPEND CMAKE_EXE_LINKER_FLAGS " -pie")
 endif()
 
 if(KIWI_SANITIZE STREQUAL "address")

@@ -10,6 +10,9 @@ if(CCACHE_PROGRAM AND NOT CMAKE_CXX_COMPILER_LAUNCHER AND NOT KIWI_SANITIZE STRE
     # key: clang's preprocessor expands the original headers, and ccache hashes that output.
     list(APPEND CMAKE_CXX_COMPILER_LAUNCHER CCACHE_PCH_EXTSUM=1)
     set(CMAKE_CXX_COMPILE_OPTIONS_USE_PCH -include-pch <PCH_FILE>)
+  else()
+    # g++ may be a script of deps/toolchain.sh, whose date differs between checkouts.
+    list(APPEND CMAKE_CXX_COMPILER_LAUNCHER CCACHE_COMPILERCHECK=string:${CMAKE_CXX_COMPILER_VERSION})
   endif()
   list(APPEND CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_CURRENT_LIST_DIR}/ccache.sh)
 endif()

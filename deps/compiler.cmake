@@ -6,8 +6,8 @@ endif()
 execute_process(COMMAND ${gcc} -dumpfullversion OUTPUT_VARIABLE gcc_version OUTPUT_STRIP_TRAILING_WHITESPACE)
 # The cross build serves only tests, and takes the newest cross compiler that it can get.
 if(gcc_version VERSION_LESS 16 AND NOT CMAKE_CROSSCOMPILING)
-  message(FATAL_ERROR "Kiwi needs GCC 16 or later, but ${gcc} is version ${gcc_version}. If this build folder was made "
-                      "with an older compiler, run `make clean`.")
+  message(FATAL_ERROR "Kiwi needs GCC 16 or later as g++ on the PATH, but ${gcc} is version ${gcc_version}. "
+                      "If this build folder was made with an older compiler, run `make clean`.")
 endif()
 
 # Sets `variable` to the real path of the file `name` of GCC.
@@ -32,11 +32,12 @@ add_compile_definitions(_GLIBCXX_USE_PTHREAD_COND_CLOCKWAIT=1)
 # RocksDB and other libraries would then load a second one into the process.
 kiwi_gcc_file(libstdcxx libstdc++.so.6)
 install(FILES ${libstdcxx} DESTINATION lib/kiwi RENAME libstdc++.so.6)
+install(CODE [[file(RPATH_REMOVE FILE "$ENV{DESTDIR}${CMAKE_INSTALL_PREFIX}/lib/kiwi/libstdc++.so.6")]])
 set(CMAKE_INSTALL_RPATH $ORIGIN/../lib/kiwi)
 # A search path that changes at the installation would be padded with an empty entry, which is the working directory.
 set(CMAKE_BUILD_WITH_INSTALL_RPATH ON)
 if(CMAKE_BUILD_TYPE STREQUAL "Release" AND NOT BUILD_TESTING)
-  # The programs of a package must not name a folder of the machine that built them.
+  # Programs that are meant to be installed must not name a folder of the machine that built them.
   file(MAKE_DIRECTORY ${PROJECT_BINARY_DIR}/lib/kiwi)
   file(CREATE_LINK ${libstdcxx} ${PROJECT_BINARY_DIR}/lib/kiwi/libstdc++.so.6 SYMBOLIC)
 else()

@@ -1,8 +1,8 @@
 #!/bin/bash
 # Usage: utils/minimal_root.sh RELEASE FOLDER [PACKAGE,...]
 #
-# Creates a minimal Debian system in FOLDER from the host's mirror (or MIRROR), with the host's settings for apt and its
-# own certificate authorities.
+# Creates a minimal Debian system in FOLDER from the host's mirror (or MIRROR), with the host's apt settings and local
+# certificate authorities.
 # It needs root and the group `fresh` of deps/packages.txt.
 set -euo pipefail
 readonly release=$1 root=$2
@@ -23,5 +23,6 @@ unshare --mount debootstrap --variant=minbase --force-check-gpg ${packages:+"--i
 apt-config dump Acquire::http Acquire::https Acquire::Check-Date Acquire::Check-Valid-Until \
   >"$root/etc/apt/apt.conf.d/90host"
 [[ ! -d /usr/local/share/ca-certificates ]] || cp -r --parents /usr/local/share/ca-certificates "$root"
+[[ ! -x $root/usr/sbin/update-ca-certificates ]] || chroot "$root" update-ca-certificates
 cp /etc/hosts "$root/etc/hosts"
 rm -f "$root"/var/cache/apt/archives/*.deb

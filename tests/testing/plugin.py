@@ -64,6 +64,7 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     paths.build_dir = config.option.build_dir.resolve()
+    os.environ["PATH"] = f"{paths.ROOT}/.cache/bin:{os.environ['PATH']}"  # The tools of deps/toolchain.sh.
     suites.depth = config.option.depth
     Server.tls_by_default = config.option.tls
     Server.cold_args = {"fetched": COLD, "unfetched": UNFETCHED}.get(config.option.cold, {})

@@ -19,7 +19,7 @@ def _output(*command):
 
 
 def _libraries(programs):
-    return {path: path for path in re.findall(r"(/\S+) \(0x", _output("ldd", *programs))}
+    return {path: path for path in ("/etc/ld.so.cache", *re.findall(r"(/\S+) \(0x", _output("ldd", *programs)))}
 
 
 def kiwi_files(source, build, scratch):

@@ -75,7 +75,7 @@ BALANCED = sorted({(program.script, program.library) for program in PROGRAMS.val
 @pytest.fixture(scope="session")
 def node_modules():
     if not shutil.which("npm"):
-        pytest.fail("npm is not installed; run deps/install.sh npm", pytrace=False)
+        pytest.fail("npm is not installed; run `make npm`", pytrace=False)
     return npm.install_client_packages()
 
 
