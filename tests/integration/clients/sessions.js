@@ -4,7 +4,8 @@
 
 const express = require('express');
 const session = require('express-session');
-const { RedisStore } = require('connect-redis');
+// This package exports its name only to `import`, which does not search NODE_PATH.
+const { RedisStore } = require(`${process.env.NODE_PATH}/connect-redis`);
 const { run } = require('./program.js');
 
 const VISITORS = 4;
