@@ -295,6 +295,8 @@ def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layou
         if layout == "cache":
             return
 
+        # SAVE alone is refused as long as the old log and checkpoint leave no room for its file.
+        wait_until("a checkpoint begins", lambda: not isinstance(node.command("BGREWRITEAOF"), RespError))
         wait_until("a checkpoint has replaced the log", lambda: node.command("SAVE") == "OK", pause=0.5)
         live = LIMIT * 3 // 2 // VALUE_BYTES
         wait_until("cold values fit", lambda: accepts(live) or node.command("FLUSHALL") is None, pause=0.5)
