@@ -57,10 +57,19 @@ TEST(ClusterLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
   const NodeId leader = group.WaitForLeader();
   Host& host = group.host(leader);
   host.loses_handovers = true;
+  WaitUntil([&] { return host.node().log_writer().synced() == host.node().GetStatus().last_index; },
+            "the leader has stored its first entry");
   host.log().full = true;
+  // The followers could otherwise commit the write before the leader has tried to store it.
+  const auto hang_followers = [&](bool hangs) {
+    for (NodeId id = 1; id <= group.size(); ++id)
+      group.host(id).log().hangs = hangs && id != leader;
+  };
+  hang_followers(true);
   Write caught("caught");
   Propose(group.node(leader), caught);
   WaitUntil([&] { return caught.failed.load(); }, "the write in flight is answered");
+  hang_followers(false);
   EXPECT_EQ(caught.error(), ProposalError::kUnknown);
   // The first attempt alone sends at most two messages.
   WaitUntil([&] { return host.lost_handovers >= 5; }, "it tries again and again");
