@@ -30,8 +30,10 @@ thread_local const Loop::Impl* current_loop = nullptr;
 constexpr int kTaskRounds = 4;
 constexpr int kFlushRounds = 4;
 constexpr int64_t kLingerCheckMs = 1000;
-// Longer input takes a second read, by a call of its own.
-constexpr size_t kBatchedReadBytes = kSlabCarryMax / 2;
+// Longer input takes a second read, by a call of its own. This fits a SET of 8 KB. It is no power
+// of two, because the buffers of a batch would then share a few sets of the processor's cache.
+constexpr size_t kBatchedReadBytes = (8 << 10) + 192;
+static_assert(kBatchedReadBytes <= 4 * kSlabCarryMax, "Connection::PrepareRead makes this room");
 
 // Splits `all` into groups that fit into a SocketBatch.
 void ForEachGroup(std::span<Connection* const> all,
