@@ -266,10 +266,16 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
                       FunctionRef<void(const Object&)> visit) const {
   const auto keys = [&](size_t slot) { return without[slot] ? 0 : KeysIn(slot, expiring); };
   // Weight the random choice of the first slot by its key count, because a hash tag can put most
-  // keys into one slot.
-  uint64_t rank = random.Below(Count(expiring, without));
+  // keys into one slot. Each slot on the way is a cache miss, so count from the nearer end.
+  const uint64_t total = Count(expiring, without);
+  uint64_t rank = random.Below(total);
   size_t begin = 0;
-  while (rank >= keys(begin)) rank -= keys(begin++);
+  if (rank < total / 2) {
+    while (rank >= keys(begin)) rank -= keys(begin++);
+  } else {
+    begin = kSlotsPerStripe - 1;
+    for (rank = total - 1 - rank; rank >= keys(begin);) rank -= keys(begin--);
+  }
   const uint64_t from = random.Next();
 
   // A small database has only a few keys per slot, so prefetch the leaves of several slots
@@ -281,15 +287,13 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
     ahead += keys(slot);
     if (const Leaf* const leaf = At(slot).table.LeafFor(from)) (leaves[found++] = leaf)->Prefetch();
   }
-  for (const Leaf* const leaf : leaves) {
-    for (size_t i = 0; leaf != nullptr && i < leaf->count(); ++i) leaf->at(i)->Prefetch();
-  }
 
   for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {
     const size_t slot = (begin + passed) % kSlotsPerStripe;
     if (keys(slot) == 0) continue;
     At(slot).table.ForEachLeaf(from, [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
+      // Only the headers are ranked.
       for (size_t i = 0; i < leaf.count(); ++i) __builtin_prefetch(leaf.at(i));
       size_t at = random.Below(leaf.count());
       for (size_t i = 0; i < leaf.count() && count > 0; ++i) {

@@ -4,6 +4,8 @@
 #include <chrono>
 #include <limits>
 #include <memory>
+#include <ranges>
+#include <span>
 #include <string_view>
 #include <utility>
 #include <vector>
@@ -19,6 +21,7 @@
 #include "engine/once.h"
 #include "engine/thread_state.h"
 #include "keyspace/event_rules.h"
+#include "keyspace/types/string_value.h"
 #include "keyspace/uploads.h"
 #include "raft/node/node.h"
 #include "request/batch/batch.h"
@@ -107,8 +110,9 @@ namespace {
 // a pointer, and nothing outside its object is read unless it wins.
 constexpr uint64_t kVictimsPerSampleMin = 16;
 constexpr uint64_t kVictimsPerSampleMax = 64;
-// A sample is sized as if each victim freed this many bytes. Larger values pay for a better choice.
-constexpr uint64_t kBytesPerVictim = 256;
+// A sample is sized as if each victim freed at most this many bytes. Larger values pay for a better
+// choice.
+constexpr uint64_t kBytesPerVictimMax = 1024;
 constexpr size_t kKeysPerDraw = 32;
 constexpr size_t kDrawsPerSampleMax = keyspace::kStripeCount;
 constexpr size_t kNameBytesMax = 256 << 10;
@@ -116,8 +120,11 @@ constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 2'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// EvictAhead frees at least this much at a time, because a round has a fixed cost.
-constexpr uint64_t kRoundBytesMin = 64 << 10;
+// EvictAhead frees at least this much at a time, because a round has a fixed cost. All clients of
+// a loop wait for a round, and with small values this is already two hundred keys.
+constexpr uint64_t kRoundBytesMin = 16 << 10;
+// A burst that has outrun EvictAhead gets a larger round.
+constexpr uint64_t kInlineRoundBytes = 64 << 10;
 constexpr uint64_t kHeadroomMax = 4 << 20;
 
 // Returns the memory that EvictAhead keeps free, so that a burst of writes need not wait for it.
@@ -156,6 +163,13 @@ size_t SamplesPerVictim(const keyspace::Keyspace& keyspace, EvictionPolicy polic
   const bool ranks =
       policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
   return static_cast<size_t>(ranks ? keyspace.Get(&KeyspaceOptions::maxmemory_samples) : 1);
+}
+
+// Loads the start of a long string, by which a receipt is recognised, and which freeing overwrites.
+void PrefetchLongString(const keyspace::Object& object) {
+  if (object.type() != keyspace::Type::kString || !object.has_body() || object.cold()) return;
+  keyspace::StringScratch scratch;
+  __builtin_prefetch(keyspace::StringBytes(object, scratch).data());
 }
 
 keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, keyspace::StripeSet stripes) {
@@ -238,7 +252,7 @@ Evictor::Outcome Evictor::EvictFor(const MemoryBudget& budget, uint64_t bytes) {
 bool Evictor::EvictInline(const MemoryBudget& budget, uint64_t bytes) {
   if (engine::CurrentLoop() == nullptr || !enabled(budget)) return false;
   const uint64_t limit_bytes = limit(budget);
-  const uint64_t round = std::min(Headroom(limit_bytes), kRoundBytesMin);
+  const uint64_t round = std::min(Headroom(limit_bytes), kInlineRoundBytes);
   const uint64_t missing = budget.Missing(limit_bytes, bytes);
   if (round == 0 || missing > round || !mu_.TryLock()) return false;
   const Outcome outcome = Evict(budget, 0, missing + round, nullptr);
@@ -290,12 +304,15 @@ Evictor::Outcome Evictor::Evict(const MemoryBudget& budget, uint64_t bytes_min, 
   const Pool pool = {policy, budget.db() ? keyspace::DatabaseSet{int64_t{1} << *budget.db()}
                                          : EvictableDatabases(*keyspace_)};
   const KeyTotals totals = CountEvictable(pool);
-  Outcome outcome = {.exhausted = totals.back() == 0};
+  if (totals.back() == 0) return {.exhausted = true};
+  const uint64_t bytes_per_victim =
+      std::clamp<uint64_t>(budget.UsedBytes() / totals.back(), 1, kBytesPerVictimMax);
+  Outcome outcome;
   const uint64_t begin = Ticks::Now();
   for (int fruitless = 0; !outcome.exhausted && outcome.bytes < bytes_max;) {
     const uint64_t wanted = bytes_max - outcome.bytes;
     const uint64_t victims =
-        std::clamp(wanted / kBytesPerVictim, kVictimsPerSampleMin, kVictimsPerSampleMax);
+        std::clamp(wanted / bytes_per_victim, kVictimsPerSampleMin, kVictimsPerSampleMax);
     // The sample doubles while it finds no victim, because most keys may be exempt.
     const size_t count = (victims * SamplesPerVictim(*keyspace_, policy)) << fruitless;
     const uint64_t chosen_at = node_->applied_index();
@@ -366,7 +383,19 @@ std::vector<Evictor::Victim> Evictor::Choose(const Pool& pool, const KeyTotals& 
   const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripes);
   if (!lock.held()) return {};
   std::vector<Candidate> sample = Sample(pool, draws);
-  std::ranges::make_heap(sample, {}, &Candidate::score);
+  // The heap is at the front of the sample, and the best candidates follow it in ascending order.
+  // They leave the heap in groups, so that the cache misses of their values overlap.
+  std::span<Candidate> heap = sample;
+  std::ranges::make_heap(heap, {}, &Candidate::score);
+  const auto rank_next_group = [&] {
+    constexpr size_t kGroupSize = 16;
+    for (size_t i = 0; i < kGroupSize && !heap.empty(); ++i) {
+      std::ranges::pop_heap(heap, {}, &Candidate::score);
+      heap = heap.first(heap.size() - 1);
+    }
+    for (const Candidate& candidate : sample | std::views::drop(heap.size()))
+      PrefetchLongString(*candidate.object);
+  };
 
   // A net loop keeps its records small enough to apply them itself.
   const uint64_t record_bytes_max = engine::ThreadMayBlock() == MayBlock::kNo
@@ -380,7 +409,7 @@ std::vector<Evictor::Victim> Evictor::Choose(const Pool& pool, const KeyTotals& 
   for (uint64_t bytes = 0; !sample.empty() && victims.size() * one_in < evictable &&
                            bytes < bytes_max && names_.size() < kNameBytesMax;
        sample.pop_back()) {
-    std::ranges::pop_heap(sample, {}, &Candidate::score);
+    if (heap.size() == sample.size()) rank_next_group();
     const keyspace::Object& object = *sample.back().object;
     const int db = sample.back().db;
     if (commands::IsReceipt(object) || keyspace_->event_rules().IsStream(db, object.key())) {
