@@ -33,7 +33,9 @@ std::string_view ResizeCauseName(ResizeCause cause) {
 bool PoolScaler::WantsToGrow(const PoolInput& in) const {
   if (in.pressure != Pressure::kHigh || evaluating_ || in.threads >= options_.max) return false;
   const int64_t since = high_since_ms_ < 0 ? in.now_ms : high_since_ms_;
-  return (in.stalled || in.now_ms >= cooldown_until_ms_) &&
+  const bool has_baseline =
+      in.now_ms - baseline_.at_ms >= std::min(options_.grow_sustain_ms, kEvaluateAfterMs);
+  return (in.stalled || in.now_ms >= cooldown_until_ms_) && has_baseline &&
          in.now_ms - since >= options_.grow_sustain_ms;
 }
 
@@ -64,6 +66,10 @@ void PoolScaler::Track(const PoolInput& in) {
     high_since_ms_ = in.now_ms;
     if (!evaluating_) baseline_ = Window::From(in);
   }
+  // A pool may be busy for hours before it may grow, and then under another load.
+  const bool must_wait = !in.may_grow || in.now_ms + kEvaluateAfterMs < cooldown_until_ms_;
+  if (must_wait && !evaluating_ && in.now_ms - baseline_.at_ms >= kEvaluateAfterMs)
+    baseline_ = Window::From(in);
   baseline_.Add(in);
   trial_.Add(in);
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
@@ -183,8 +189,8 @@ constexpr int64_t kEventWindowMs = 1000;
 
 // The time constant of the moving averages.
 constexpr double kAverageMs = 400;
-// The idle processor time that counts as an idle core. No core is idle all the time.
-constexpr double kIdleCore = 0.75;
+// More idle processor time than this counts as an idle core. Clients on the same machine take some.
+constexpr double kIdleCore = 0.5;
 
 Pressure PressureOf(bool high, bool low) {
   if (high) return Pressure::kHigh;
@@ -241,7 +247,7 @@ PoolInput Scaler::NetworkInput(const Observation& o) const {
       short_queue && o.network_busy_percent * o.network_threads <= options_.busy_low_percent);
   // Low work leaves a core free. Otherwise an urgent request would wait for the kernel's scheduler.
   const double reserved_cores = o.now_ms < low_until_ms_ ? 1 : 0;
-  in.may_grow = queue_load >= 1 || o.idle_cores - reserved_cores >= kIdleCore;
+  in.may_grow = queue_load >= 1 || o.idle_cores - reserved_cores > kIdleCore;
   in.may_shrink =
       short_queue && std::round(average_network_busy_percent_) <= options_.busy_low_percent;
   return in;

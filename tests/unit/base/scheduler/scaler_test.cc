@@ -79,6 +79,8 @@ TEST(Scaler, DecidesAsTableSays) {
       {"Low work may use a second idle core",
        [](Observation& o) { o.network_busy_percent = 80, o.idle_cores = 2, o.low_batches = 1; }, 3,
        2},
+      {"busy loops, and a core that is mostly idle",
+       [](Observation& o) { o.network_busy_percent = 100, o.idle_cores = 0.6; }, 3, 2},
       {"busy loops, but no idle core",
        [](Observation& o) { o.network_busy_percent = 100, o.idle_cores = 0.5; }, 2, 2},
       {"an idle core, but loops with time to spare",
@@ -371,13 +373,13 @@ class Loops {
     uint64_t commands = 0;  // In each interval.
     double busy_percent = 100;
     size_t queued = 0;
+    double idle_cores = 1;
   };
 
   Loops() {
     options_.network.max = 2;
     scaler_.SetOptions(options_);
     o_.network_threads = o_.storage_threads = 1;
-    o_.idle_cores = 1;
   }
 
   // Returns the final number of loops.
@@ -388,6 +390,7 @@ class Loops {
       o_.commands_done += load.commands;
       o_.network_busy_percent = load.busy_percent;
       o_.network_queued = load.queued;
+      o_.idle_cores = load.idle_cores;
       o_.network_threads = scaler_.Evaluate(o_).network_threads;
     }
     return o_.network_threads;
@@ -436,6 +439,26 @@ TEST(ScalerTrace, RegainsLoopThatHelpsWithCostlierCommands) {
   const auto& history = loops.pool().history();
   ASSERT_EQ(history.size(), 3u);
   EXPECT_LE(history[2].at_ms - history[1].at_ms, 100);
+}
+
+TEST(ScalerTrace, JudgesGrowthByTheLoadThatPermittedIt) {
+  // Returns the loops that remain once a long load without an idle core has given way to another.
+  const auto loops_after = [](uint64_t earlier, uint64_t on_one, uint64_t on_two) {
+    Loops loops;
+    EXPECT_EQ(loops.Run(60'000, {.commands = earlier, .idle_cores = 0}, {}), 1);
+    // Idle time is an average, so it rises only after the load has changed.
+    EXPECT_EQ(loops.Run(400, {.commands = on_one, .idle_cores = 0}, {}), 1);
+    return loops.Run(5000, {.commands = on_one}, {.commands = on_two});
+  };
+  EXPECT_EQ(loops_after(100, 1000, 1000), 1);
+  EXPECT_EQ(loops_after(10'000, 1000, 1800), 2);
+}
+
+TEST(ScalerTrace, JudgesGrowthByTheLoadAtTheEndOfACooldown) {
+  Loops loops;
+  ASSERT_EQ(loops.Run(9000, {.commands = 100}, {.commands = 100}), 1);
+  EXPECT_EQ(loops.Run(5000, {.commands = 1000}, {.commands = 1000}), 1);
+  EXPECT_EQ(loops.pool().totals().failed_growths, 2u);
 }
 
 TEST(ScalerTrace, PauseAtTheVerdictDoesNotKeepLoopForGood) {
