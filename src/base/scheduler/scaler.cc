@@ -22,6 +22,15 @@ constexpr int kMaxPatience = 16;
 constexpr int64_t kEvaluateAfterMs = 300;
 constexpr int64_t kMaxCooldownFactor = 16;  // The longest cooldown, as a multiple of the first.
 
+// Returns true if a saturated pool with this throughput must have other work than when its last
+// growth failed. That failure then says nothing about the next one.
+bool IsOtherLoad(const std::deque<ResizeRecord>& history, double throughput) {
+  constexpr double kFactor = 2;
+  if (history.empty() || history.back().cause != ResizeCause::kFailedGrowth) return false;
+  const double then = history.back().throughput_before;
+  return throughput > kFactor * then || kFactor * throughput < then;
+}
+
 }  // namespace
 
 std::string_view ResizeCauseName(ResizeCause cause) {
@@ -68,8 +77,11 @@ void PoolScaler::Track(const PoolInput& in) {
   }
   // A pool may be busy for hours before it may grow, and then under another load.
   const bool must_wait = !in.may_grow || in.now_ms + kEvaluateAfterMs < cooldown_until_ms_;
-  if (must_wait && !evaluating_ && in.now_ms - baseline_.at_ms >= kEvaluateAfterMs)
+  if (must_wait && !evaluating_ && in.now_ms - baseline_.at_ms >= kEvaluateAfterMs) {
+    if (in.pressure == Pressure::kHigh && IsOtherLoad(history_, baseline_.ThroughputUntil(in)))
+      cooldown_until_ms_ = 0;
     baseline_ = Window::From(in);
+  }
   baseline_.Add(in);
   trial_.Add(in);
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;

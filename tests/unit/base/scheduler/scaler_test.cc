@@ -456,9 +456,18 @@ TEST(ScalerTrace, JudgesGrowthByTheLoadThatPermittedIt) {
 
 TEST(ScalerTrace, JudgesGrowthByTheLoadAtTheEndOfACooldown) {
   Loops loops;
-  ASSERT_EQ(loops.Run(9000, {.commands = 100}, {.commands = 100}), 1);
+  ASSERT_EQ(loops.Run(9000, {.commands = 600}, {.commands = 600}), 1);
   EXPECT_EQ(loops.Run(5000, {.commands = 1000}, {.commands = 1000}), 1);
   EXPECT_EQ(loops.pool().totals().failed_growths, 2u);
+}
+
+TEST(ScalerTrace, AnotherLoadEndsACooldown) {
+  for (const uint64_t commands : {400, 2500}) {
+    Loops loops;
+    ASSERT_EQ(loops.Run(2000, {.commands = 1000}, {.commands = 1000}), 1);
+    ASSERT_EQ(loops.pool().totals().failed_growths, 1u);
+    EXPECT_EQ(loops.Run(3000, {.commands = commands}, {.commands = 2 * commands}), 2);
+  }
 }
 
 TEST(ScalerTrace, PauseAtTheVerdictDoesNotKeepLoopForGood) {
