@@ -200,7 +200,7 @@ bench: npm load-generator release ## compare with Valkey, Redis and Kvrocks
 
 bench-runtime: test-deps programs ## priorities, elastic pools and the overhead of metrics
 	@deps/install.sh bench-extra
-	@$(BUILD_BENCH) runtime_load priority_channel_bench
+	@$(BUILD_BENCH) runtime_load priority_channel_bench storage_bench
 	@$(BENCH)/runtime.py --build build $(ARGS)
 
 bench-isolation: peers ## an application's latency beside a flood

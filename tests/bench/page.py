@@ -11,7 +11,7 @@ from collections import namedtuple
 from statistics import median
 
 from testing import paths
-from workloads import SHOWN_SECONDS
+from workloads import BACKENDS, FIXED_POOLS, FULL_CACHE, PEERS, SECTIONS, SHOWN_SECONDS
 
 DOCS = paths.ROOT / "docs"
 PAGE, DATA = "performance.md", "performance/figures.csv"
@@ -46,7 +46,7 @@ def for_terminal(rows):
     lines = []
     for case, group in itertools.groupby(rows, lambda row: row.case):
         lines.append(case)
-        lines += [f"  {row.side:18}{row.figure}: {row.value}" + (row.least and f" ({row.least} to {row.greatest})") +
+        lines += [f"  {row.side:17} {row.figure}: {row.value}" + (row.least and f" ({row.least} to {row.greatest})") +
                   (row.target and f"; {row.target}: {row.result}") for row in group]
     return "\n".join(lines)
 
@@ -125,11 +125,14 @@ class Sections:
             part("The load average before the run was {}.", "load average"),
             elsewhere and part("Machine: {}.", "machine"))
 
-    def grid(self, benchmark, corner, columns):
+    def grid(self, benchmark, corner, columns, marks_misses=False):
         """Returns a table of the cases that have the first column. `columns` maps headings to (side, figure)."""
+        def cell(*key):
+            row = self.rows.get(key, Row("", "", "", MISSING))
+            return f"**{row.value}**" if marks_misses and row.result == "missed" else row.value
         first = next(iter(columns.values()))
         return table([corner, *columns], [
-            [row.case, *(self.value(benchmark, row.case, *column) for column in columns.values())]
+            [row.case, *(cell(benchmark, row.case, *column) for column in columns.values())]
             for row in self.data.get(benchmark, ()) if (row.side, row.figure) == first])
 
     def beside_peer(self, corner, lines):
@@ -157,8 +160,8 @@ class Sections:
             *((f"[Three priorities](#the-cost-of-priorities), {case}: throughput divided by that with one",
                "at least 0.95", "channel", case, "", "ratio of rates, with its 95 % interval")
               for case in ("GET, pipeline 1", "GET, pipeline 16", "SET, pipeline 16")),
-            ("[Elastic pools](#elastic-pools): longest time until a pool grows, ms", "under 100",
-             "steps", "growth of a pool", "elastic", "longest reaction, ms"),
+            *((f"[Reaction](#the-reaction-of-the-pools) of the {pool}: longest time until they grow, ms", "under 100",
+               "reaction", pool, "Kiwi", "longest, ms") for pool in ("event loops", "workers")),
             ("[Elastic pools](#elastic-pools): thread-seconds, divided by those of fixed pools", "at most 0.8",
              "steps", "thread-seconds of both pools", "", "ratio"),
             *((f"[Metrics](#overhead-of-metrics), {case}: % of the processor time", "under 1",
@@ -166,7 +169,8 @@ class Sections:
               for case in (f"{command}, pipeline {depth}" for command in ("GET", "SET") for depth in (1, 16))),
             ("Metrics: time added to an operation, ms", "under 1"),
             ("Wait at each stage beside a flood of lower priority, ms", "about 0.5"),
-            ("Overhead of the storage interface over RocksDB itself, %", "under 5"),
+            *((f"[Storage interface](#overhead-of-the-storage-interface), {case}: % over RocksDB itself", "under 5",
+               "storage", case, "", "overhead, %") for case in ("without a sync", "with a sync")),
             ("Availability in a long run with faults, %", "at least 99.9")]
 
         def line(label, target, *key):
@@ -177,11 +181,11 @@ class Sections:
         return [table(["figure", "target", "measured"], itertools.starmap(line, lines))]
 
     def losses(self):
-        rows = self.data.get("peers", ())
+        rows = [row for section in (PEERS, FULL_CACHE) for row in self.data.get(section, ())]
         shown = {row.case for row in rows if row.figure == "workload" and row.value.startswith("three-")}
         lost = sorted((row.value, row.case, row.side) for row in rows
                       if row.figure == RATIO and row.value and float(row.value) < 1 and row.case not in shown)
-        results = [row.result for row in rows if row.result]
+        results = [row.result for section in SECTIONS for row in self.data.get(section, ()) if row.result]
         return [table(["workload", RATIO], [(f"{case} ({side})", value) for value, case, side in lost]),
                 paragraph(f"`make bench` also sets {len(results)} targets of its own, most of them relative to a peer.",
                           f"Kiwi misses {results.count('missed')} of them, which the data file marks.")]
@@ -220,6 +224,22 @@ class Sections:
             "Search: a range", "Search: index 100,000 vectors of 768 dimensions",
             "Search: the 10 nearest vectors, at a recall of 0.95")))]
 
+    def section(self, name, corner, columns):
+        """Returns the source and the table of a section of `make bench`, with the warnings of its run."""
+        warnings = [row.value for row in self.data.get(name, ()) if row.figure == "warning"]
+        if (scale := self.condition(name, "scale of durations")) not in ("", "1"):
+            warnings.append(f"**Durations were multiplied by {scale}** (`--scale`).")
+        return [self.source(name, f'make bench ARGS="--section {name}"'), *filter(None, [paragraph(*warnings)]),
+                self.grid(name, corner, columns, marks_misses=True)]
+
+    def full_cache(self):
+        peer = self.condition(FULL_CACHE, "first peer")
+        rates = {RATE: ("Kiwi", RATE), "rate, to the peer's": (peer, RATIO),
+                 "p99, to the peer's": ("Kiwi", "p99, to the peer's")}
+        own_code = {"to the peer's": ("Kiwi", "outside the kernel, to the peer's")}
+        return [*self.section(FULL_CACHE, "SET", rates),
+                self.grid(FULL_CACHE, "processor time outside the kernel", own_code, marks_misses=True)]
+
     def cluster(self):
         return [self.source("cluster", "make bench-cluster"), table(
             ["SET on three nodes", RATE, "p99, ms", RATIO, "target"],
@@ -256,6 +276,12 @@ class Sections:
             "cache": [self.beside_peer("pipelined SETs evict from a full cache of 1 GB", {
                 figure: ("Cache: SET 1 KB into a full 1 GB, pipeline 16", figure)
                 for figure in (RATE, "p99, ms", "private memory, MiB")})],
+            FULL_CACHE: self.full_cache(),
+            BACKENDS: self.section(BACKENDS, RATE, {"segments": ("Kiwi", RATE), "RocksDB": ("RocksDB", RATE),
+                                                    "LevelDB": ("LevelDB", RATE)}),
+            FIXED_POOLS: self.section(FIXED_POOLS, "load", {
+                RATE: ("Kiwi", RATE), "to one loop and one worker": ("smallest", RATIO),
+                "to a loop and a worker for each core": ("one a core", RATIO)}),
             "other workloads": self.other_workloads(),
             "cluster": self.cluster(),
             "failover": self.failover(),
@@ -267,12 +293,16 @@ class Sections:
             "weighted": [self.source("weighted"), self.grid("weighted", "share of the replies", {
                 level: (level, "share") for level in ("High", "Normal", "Low")})],
             "channel": [self.source("channel"),
-                        self.grid("channel", RATE,
-                                  {side: (side, RATE) for side in ("three priorities", "one priority")}),
+                        self.grid("channel", RATE, {side: (side, RATE) for side in (
+                            "three priorities", "one priority", "one priority, 16 connections")}),
                         self.grid("channel", "queue", {"a push and a pop, ns": ("", "push and pop, ns")})],
             "metrics": [self.source("metrics")],
+            "storage": [self.source("storage"), self.grid("storage", "a write, µs", {
+                side: (side, "µs") for side in ("RocksDB itself", "through the interface")})],
             "steps": [self.source("steps"), self.grid("steps", "over the whole run", {
                 "elastic": ("elastic", "median"), "fixed at the maximum": ("fixed", "median")})],
+            "reaction": [self.source("reaction"), self.grid("reaction", "pool", {
+                figure: ("Kiwi", figure) for figure in ("steps", "median, ms")})],
             "crowd": [self.source("crowd"), self.grid("crowd", "figure", {"measured": ("Kiwi", "total")})],
             "overload": [self.source("overload"), self.grid("overload", "requests", {
                 figure: ("Kiwi", figure) for figure in ("capacity a second", "timely replies, to the capacity")})]}

@@ -8,13 +8,14 @@ import time
 from statistics import median
 
 from page import RATE, RATIO, Row, judged, measured
-from workloads import LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, SHARE_OF_STRINGS, UNCOVERED_COST, WORKLOADS
+from workloads import LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, PEERS, SHARE_OF_STRINGS, UNCOVERED_COST, WORKLOADS
 
 # The name, the scale and the digits of each figure in the data file.
 FIGURES = {"get_mean_ms": ("GET's mean, ms", 1, 2), "get_p99_ms": ("GET's p99, ms", 1, 2),
            "other_mean_ms": ("SET's mean, ms", 1, 2), "other_p99_ms": ("SET's p99, ms", 1, 2),
            "hit_percent": ("hit rate, %", 1, 1), "private_bytes": ("private memory, MiB", 2**20, 0),
            "peak_bytes": ("resident memory, MiB", 2**20, 0), "processor_us": ("processor, µs", 1, 1),
+           "user_us": ("outside the kernel, µs", 1, 2),
            "p99_ms": ("p99, ms", 1, 1), "p999_ms": ("p99.9, ms", 1, 1), "max_ms": ("longest wait, ms", 1, 0)}
 STOLEN_MAX = 0.05  # Above this share of stolen processor time, the machine was not quiet.
 RATIO_MAX = 100  # A greater ratio only shows that the peer works in another way, so it is not published.
@@ -77,7 +78,7 @@ def side_rows(workload, phase, side, rounds, peer):
     keys = [*(("get_mean_ms", "get_p99_ms", "other_mean_ms", "other_p99_ms") if phase.route else ()),
             *(("hit_percent",) if "hit_percent" in phase.no_worse else ()),
             *(("private_bytes", "peak_bytes") if workload.persistence == "cache" and not phase.route else ()),
-            "processor_us", "p99_ms", "p999_ms", "max_ms"]
+            *(("user_us",) if phase.user_ratio else ()), "processor_us", "p99_ms", "p999_ms", "max_ms"]
     rates = [each["rate"] for each in rounds]
     out = [] if phase.route else [measured(phase.title, side, RATE, rates, 1e3, 1 if median(rates) >= 1e3 else 3)]
     for key in (key for key in keys if key in rounds[0]):
@@ -92,15 +93,16 @@ def side_rows(workload, phase, side, rounds, peer):
     return out + ([Row(phase.title, side, "note", rounds[-1]["note"])] if "note" in rounds[-1] else [])
 
 
-def comparisons(phase, kiwi, peers):
-    """Returns Kiwi's figures relative to those of the peers. Targets refer to the first peer."""
+def comparisons(workload, phase, kiwi, peers):
+    """Returns Kiwi's figures relative to those of the peers. Targets refer to the first peer, or to every variant."""
     out = []
     for i, (name, peer) in enumerate(peers.items()):
         if not (phase.load or phase.rate):
             values = ratios(kiwi, peer)
-            row = measured(phase.title, name, RATIO, values, 1, 2, at_least=None if i else phase.ratio)
+            least = phase.ratio if i == 0 or name in workload.variants else None
+            row = measured(phase.title, name, RATIO, values, 1, 2, at_least=least)
             out.append(row if median(values) < RATIO_MAX else row._replace(value="", least="", greatest=""))
-        for key, limit in (("p99_ms", phase.wait_ratio), ("max_ms", phase.wait_ratio),
+        for key, limit in (("p99_ms", phase.p99_ratio), ("max_ms", phase.wait_ratio), ("user_us", phase.user_ratio),
                            ("private_bytes", phase.memory_ratio), ("get_mean_ms", phase.get_ratio),
                            ("get_p99_ms", phase.get_ratio)):
             if limit and not i:
@@ -136,7 +138,7 @@ def phase_rows(run, workload, phase):
     out += side_rows(workload, phase, "Kiwi", kiwi, next(iter(peers.values()), None))
     for name, rounds in peers.items():
         out += side_rows(workload, phase, name, rounds, None)
-    out += comparisons(phase, kiwi, peers)
+    out += comparisons(workload, phase, kiwi, peers)
     if workload.kind == "replacement":
         out += replacement_rows(title, kiwi)
     if phase.share_of:
@@ -149,26 +151,31 @@ def phase_rows(run, workload, phase):
     return out
 
 
-def titled_phases():
-    return [(workload, phase) for workload in WORKLOADS for phase in workload.phases if phase.title]
+def titled_phases(section=PEERS):
+    return [(workload, phase) for workload in WORKLOADS if workload.section == section
+            for phase in workload.phases if phase.title]
 
 
-def warnings(run):
+def warnings(run, workloads):
+    """Returns the warnings that concern the workloads with these names."""
+    stolen = {name: share for name, share in run["stolen"].items() if name in workloads}
     out = [f"{name.capitalize()} was not available." for name in run["absent"]]
-    if busy := ", ".join(f"`{name}` ({share:.0%})" for name, share in run["stolen"].items() if share > STOLEN_MAX):
+    if busy := ", ".join(f"`{name}` ({share:.0%})" for name, share in stolen.items() if share > STOLEN_MAX):
         out.append(f"**The hypervisor took more than {STOLEN_MAX:.0%} of the processor time** in {busy}.")
     if run["data_scale"] != 1:
         out.append(f"**Data sizes were {run['data_scale']:g} times those that this page names** (`--data-scale`).")
     out += [f"Kiwi ran with `{key} {value}`." for key, value in run["kiwi_options"].items()]
-    return out + [f"**`{name}` failed:** {error}" for name, error in run["failures"].items()]
+    return out + [f"**`{name}` failed:** {error}" for name, error in run["failures"].items() if name in workloads]
 
 
-def rows(run):
+def rows(run, section=PEERS):
     kiwi, *peers = run["sides"]
+    phases = titled_phases(section)
     values = {"version": kiwi["version"], "build": run["build"], "date": run["date"], "machine": run["machine"],
-              "load average": f"{run['load']:.1f}", "first peer": peers[0]["name"],
-              "peers": ", ".join(f"{side['name']} {side['version']} ({side['origin']})" for side in peers),
-              "scale of durations": f"{run['scale']:g}"}
+              "load average": f"{run['load']:.1f}", "scale of durations": f"{run['scale']:g}"}
+    if not all(workload.alone for workload, _ in phases):
+        values |= {"first peer": peers[0]["name"],
+                   "peers": ", ".join(f"{side['name']} {side['version']} ({side['origin']})" for side in peers)}
     return [*(Row("", "", name, value) for name, value in values.items()),
-            *(Row("", "", "warning", text) for text in warnings(run)),
-            *(row for workload, phase in titled_phases() for row in phase_rows(run, workload, phase))]
+            *(Row("", "", "warning", text) for text in warnings(run, {workload.name for workload, _ in phases})),
+            *(row for workload, phase in phases for row in phase_rows(run, workload, phase))]

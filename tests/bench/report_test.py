@@ -13,7 +13,7 @@ import runtime_report
 import shards
 from page import RATIO, Row
 from testing import paths
-from workloads import SHOWN, SHOWN_SECONDS, WORKLOADS
+from workloads import BACKENDS, FIXED_POOLS, FULL_CACHE, PEERS, SECTIONS, SHOWN, SHOWN_SECONDS, WORKLOADS
 
 HOT = "SET 1,000 hot keys of that 1 GB, pipeline 16"
 PEAKS = {"peak_bytes": 1 << 20, "private_bytes": 1 << 20}
@@ -28,16 +28,18 @@ def turn(rate, max_ms):
 def run_of(rows, **changes):
     sides = [{"name": name, "version": "9.1.0", "origin": "from conda-forge"} for name in ("Kiwi", "Valkey")]
     return {"date": "2026-01-01", "build": "", "machine": "", "load": 0, "sides": sides, "absent": [], "scale": 1,
-            "data_scale": 1, "kiwi_options": {}, "rows": rows, "disk_ms": {}, "stolen": {}, "failures": {}} | changes
+            "data_scale": 1, "kiwi_options": {}, "rows": rows, "disk_ms": {}, "stolen": {}, "failures": {},
+            "sections": [PEERS]} | changes
 
 
-def complete_run(**changes):
+def complete_run(section=PEERS):
     usual = turn(100, 5) | PEAKS | {
         "processor_us": 1, "get_mean_ms": 1, "get_p99_ms": 1, "other_mean_ms": 1, "other_p99_ms": 1, "hit_percent": 80,
-        "elections": 0, "replaced_seconds": 8, "usual_bytes": 1 << 20}
-    rows = {phase.title: {"Kiwi": [usual]} | ({} if workload.alone else {workload.peer.title() or "Valkey": [usual]})
-            for workload, phase in report.titled_phases()}
-    return run_of(rows, **changes)
+        "elections": 0, "replaced_seconds": 8, "usual_bytes": 1 << 20, "user_us": 0.5}
+    rows = {phase.title: dict.fromkeys(
+        ["Kiwi", *(workload.variants if workload.alone else [workload.peer.title() or "Valkey"])], [usual])
+        for workload, phase in report.titled_phases(section)}
+    return run_of(rows, sections=[section])
 
 
 @pytest.fixture
@@ -60,7 +62,7 @@ def generate(folder, rows, **changes):
 
 
 def sections(folder):
-    return dict(re.findall(r"<!-- ([a-z ]+) begin -->(.*?)<!--", (folder / page.PAGE).read_text(), re.S))
+    return dict(re.findall(r"<!-- ([a-z -]+) begin -->(.*?)<!--", (folder / page.PAGE).read_text(), re.S))
 
 
 def test_one_stall_misses_the_target(tmp_path):
@@ -120,7 +122,7 @@ def test_ratios_in_the_hundreds_are_left_out(tmp_path):
 
 
 def test_titles_are_unique():
-    titles = [phase.title for _, phase in report.titled_phases()]
+    titles = [phase.title for section in SECTIONS for _, phase in report.titled_phases(section)]
     assert len(set(titles)) == len(titles)
 
 
@@ -145,7 +147,37 @@ def test_a_partial_run_leaves_the_published_page_alone(docs, monkeypatch):
     assert list(page.load(docs / "build")) == ["peers"]
 
 
+@pytest.mark.parametrize("section", [FULL_CACHE, BACKENDS, FIXED_POOLS])
+def test_a_section_is_published_alone_but_only_whole(docs, monkeypatch, section):
+    monkeypatch.setattr(page, "DOCS", docs)
+    monkeypatch.setattr(run, "BUILD", docs / "build")
+    before, whole = sections(docs), complete_run(section)
+    run.publish(docs, whole | {"rows": dict(list(whole["rows"].items())[1:])})
+    assert sections(docs) == before
+    run.publish(docs, whole)
+    assert {name for name, text in sections(docs).items() if text != before[name]} - {"losses"} == {section}
+    assert page.MISSING not in sections(docs)[section]
+    assert all(f"| {title} |" in sections(docs)[section] for title in whole["rows"])
+
+
+def test_the_losses_include_the_full_cache_and_a_shortened_section_says_so(docs):
+    results = complete_run(FULL_CACHE) | {"scale": 0.5}
+    row = results["rows"]["Full cache, one node: 4 KB"]
+    row["Kiwi"] = [row["Valkey"][0] | {"rate": 10}]
+    run.publish(docs, results)
+    assert "| Full cache, one node: 4 KB (Valkey) | 0.10 |" in sections(docs)["losses"]
+    assert "multiplied by 0.5" in sections(docs)[FULL_CACHE]
+
+
+def test_default_pools_must_keep_up_with_each_fixed_size(docs):
+    results = complete_run(FIXED_POOLS)
+    results["rows"]["Pools: GET"] = {"Kiwi": [turn(900, 5)], "smallest": [turn(600, 5)], "one a core": [turn(1000, 5)]}
+    run.publish(docs, results)
+    assert "| Pools: GET | 0.900 | 1.50 | **0.90** |" in sections(docs)[FIXED_POOLS]
+
+
 def test_the_losses_lead_with_the_worst_and_the_page_shows_each_plot(docs):
+    run.publish(docs, complete_run(FULL_CACHE))
     results = complete_run()
     for title, rate in (("SET 64 B", 50), ("SET 4 KB", 25)):
         results["rows"][title]["Kiwi"] = [turn(rate, 5)]
@@ -163,8 +195,7 @@ def synthetic_rows(benchmark):
     """Returns the rows that a benchmark makes from invented results."""
     each = {"rate": 7000, "p50_ms": 1, "p99_ms": 2, "cpu_us": 3}
     mixed = dict.fromkeys([*runtime_report.KIND_NAMES, *runtime_report.WANTED_SHARES, "scans", "sets", "gets"], each)
-    climb = {"load": mixed, "cpu": 1, "thread_seconds": {"storage": 9},
-             "resizes": [{"cause": "high-pressure", "reaction_ms": "120"}]}
+    climb = {"load": mixed, "cpu": 1, "thread_seconds": {"storage": 9}, "resizes": [{}]}
     queues = ("PlainQueue", "ChannelOneLevel", "ChannelThreeLevels", "ChannelWeighted")
     loads = ("GET, pipeline 1", "GET, pipeline 16", "SET, pipeline 1", "SET, pipeline 16")
     return {
@@ -177,7 +208,10 @@ def synthetic_rows(benchmark):
                                         for load in loads if load != "SET, pipeline 1"}) +
         runtime_report.channel_alone({f"BM_{name}/1": {"items_per_second": 1e7} for name in queues}),
         "metrics": runtime_report.metrics(dict.fromkeys(loads, [0.5])),
+        "storage": runtime_report.storage({f"{name}/sync:{sync}": {"real_time": 4000} for sync in (0, 1)
+                                           for name in ("DirectRocksDb", "ThroughTheBackend/rocksdb")}),
         "steps": runtime_report.steps({"elastic": [climb], "fixed": [climb | {"resizes": []}]}, 5),
+        "reaction": runtime_report.reaction({"event loops": [60, 120], "workers": [70]}),
         "crowd": runtime_report.crowd(10_000, 20, 50, [each], {"network_moves": "9"}),
         "overload": runtime_report.overload([(kind, timeout, 600, 0.5) for kind in ("reads on workers", "writes")
                                              for timeout in (0.1, 0.3, 1)])}[benchmark]
@@ -193,7 +227,7 @@ def test_a_benchmark_replaces_only_its_own_figures_and_keeps_their_layout(docs, 
     old_data, old_sections, old_prose = page.load(docs), sections(docs), prose()
     rows = [Row("", "", "version", "7.7.7"), *synthetic_rows(benchmark)]
     page.publish(benchmark, rows, docs)
-    assert layout(rows) >= layout(old_data[benchmark])  # A real run has no reaction time if no pool grew.
+    assert layout(rows) >= layout(old_data[benchmark])
     assert page.load(docs) == old_data | {benchmark: rows} and prose() == old_prose
     changed = {name for name, text in sections(docs).items() if text != old_sections[name]}
     assert changed - {"targets", "failover"} == {benchmark}

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and updates docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 85 minutes with one peer, and 15 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 100 minutes with one peer, and 20 more for the second. It needs
 10 GB of memory and 25 GB of disk. The file build/bench/results.json is written after each workload, and the page, its
-plots and its data file at the end. A run with --only, --quick or --kiwi-option writes plots and data into build/bench,
-unless --output names another folder.
+plots and its data file at the end. --section measures and publishes only that part of the page. A run with --only,
+--quick or --kiwi-option writes plots and data into build/bench, unless --output names another folder.
 
 --against OLD_BINARY compares two builds of Kiwi instead, by default with short rounds of set-64b and get. It prints the
 interval of each ratio, and the exit code is 1 if the new build is slower for sure.
@@ -22,7 +22,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 import against
 import overview
@@ -36,9 +36,9 @@ from testing.ports import free_port
 from testing.resp import ok
 from testing.server import Server, ServerFailure
 from testing.wait import wait_until
-from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PERSISTENCE, WORKLOADS
+from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PEERS, PERSISTENCE, SECTIONS, WORKLOADS
 
-PEERS = ("valkey", "redis")
+USUAL_PEERS = ("valkey", "redis")
 KVROCKS = "kvrocks"
 BUILD = paths.build_dir / "bench"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -48,10 +48,13 @@ DISK_PROBE_SECONDS = 10
 
 @dataclass(frozen=True)
 class Side:
-    """A server program that is measured. `origin` tells the reader where a peer came from."""
+    """A server program that is measured. `origin` tells the reader where a peer came from, and `options` set a
+    variant of Kiwi apart.
+    """
     name: str
     binary: str
     origin: str = ""
+    options: dict = field(default_factory=dict)
 
     @property
     def is_kiwi(self):
@@ -108,6 +111,12 @@ def processor_ticks():
     """Returns the machine's processor time that a hypervisor has stolen, and all of its processor time."""
     *others, stolen = map(int, pathlib.Path("/proc/stat").read_text().split()[1:9])
     return stolen, stolen + sum(others)
+
+
+def processor_seconds(servers):
+    """Returns the time that `servers` have used so far, under the name of the figure that it yields."""
+    return {"processor_us": sum(server.processor_seconds() for server in servers),
+            "user_us": sum(server.processor_seconds(system=False) for server in servers)}
 
 
 def split_cores():
@@ -227,7 +236,7 @@ class Bench:
         kiwi, peer = PERSISTENCE[workload.persistence]
         if workload.tls and workload.nodes > 1:
             peer = peer | {"tls-replication": "yes"}
-        return workload.options | (kiwi | dict(self.args.kiwi_option) if side.is_kiwi else peer)
+        return workload.options | (kiwi | dict(self.args.kiwi_option) | side.options if side.is_kiwi else peer)
 
     def place(self, workload, servers, stack):
         """Gives servers that have not started their disks, cores and zones. `stack` discards them."""
@@ -301,7 +310,7 @@ class Bench:
         """Returns the client's totals, the processor time of all servers, and the highest peak of any."""
         for server in servers:
             server.forget_peak()
-        before = sum(server.processor_seconds() for server in servers)
+        before = processor_seconds(servers)
         if phase.joins:
             events = Join(servers, self.newcomer(workload, side, servers[0], stack), phase.seconds)
         else:
@@ -309,12 +318,12 @@ class Bench:
         wait_replicas = workload.nodes // 2 if phase.waits and not side.is_kiwi else 0
         targets = servers if (phase.spread or phase.route) and side.is_kiwi else servers[:1]
         totals = self.drive(workload, phase, targets, events.step, wait_replicas)
-        spent = sum(server.processor_seconds() for server in servers) - before
+        requests = totals["rate"] * totals["seconds"]
+        spent = {key: (seconds - before[key]) * 1e6 / requests for key, seconds in processor_seconds(servers).items()}
         if phase.joins:
             events.finish()
-        return totals | {"processor_us": spent * 1e6 / (totals["rate"] * totals["seconds"]),
-                         "peak_bytes": max(server.peak_bytes() for server in servers),
-                         "private_bytes": max(server.peak_private_bytes() for server in servers)}
+        return totals | spent | {"peak_bytes": max(server.peak_bytes() for server in servers),
+                                 "private_bytes": max(server.peak_private_bytes() for server in servers)}
 
     def newcomer(self, workload, side, leader, stack):
         """Returns a server that joins `leader` once it is started. `stack` discards it."""
@@ -384,13 +393,21 @@ def compare_builds(bench, workloads):
 
 
 def publish(folder, run):
-    if run["rows"].keys() >= set(overview.shown_titles()):
-        overview.write(folder, run)
+    for section in run["sections"]:
+        publish_section(folder, run, section)
+
+
+def publish_section(folder, run, section):
+    has_plots = section == PEERS
+    needed = overview.shown_titles() if has_plots else [phase.title for _, phase in report.titled_phases(section)]
+    if run["rows"].keys() >= set(needed):
+        if has_plots:
+            overview.write(folder, run)
     elif folder.resolve() == page.DOCS.resolve():  # The page must not show the plots of one run beside another's rows.
-        print("The page was not updated, because this run lacks some of its workloads.")
+        print(f"The page was not updated, because this run lacks some workloads of the section {section}.")
         folder = BUILD
-    rows = report.rows(run)
-    page.publish("peers", rows, folder)
+    rows = report.rows(run, section)
+    page.publish(section, rows, folder)
     print(page.for_terminal(row for row in rows if row.target or row.figure == page.RATIO))
     print(f"The results are in {folder / page.DATA}.")
 
@@ -399,7 +416,7 @@ def compare_peers(bench, workloads):
     """Returns True unless a workload has failed. A missed target is no failure."""
     args = bench.args
     given = dict(peer.split("=", 1) for peer in args.peer)
-    names = args.peers.split(",") if args.peers else (*PEERS, *given)
+    names = args.peers.split(",") if args.peers else (*USUAL_PEERS, *given)
     found = {name: find_peer(name, given) for name in names if name != KVROCKS}
     sides = [Side("Kiwi", args.kiwi_binary), *filter(None, found.values())]
     if len(sides) == 1:
@@ -410,13 +427,15 @@ def compare_peers(bench, workloads):
            "sides": [side.describe() for side in (sides[0], *found.values()) if side],
            "absent": [name for name in found if not found[name]],
            "scale": args.scale, "data_scale": args.data_scale, "kiwi_options": dict(args.kiwi_option),
+           "sections": list(dict.fromkeys(workload.section for workload in workloads)),
            "rows": {}, "disk_ms": {}, "stolen": {}, "failures": {}}
     BUILD.mkdir(parents=True, exist_ok=True)
     for workload in workloads:
         try:
             own = [sides[0], found[workload.peer]] if workload.peer else sides
+            variants = [Side(name, args.kiwi_binary, options=options) for name, options in workload.variants.items()]
             before = processor_ticks()
-            run["rows"] |= bench.measure(workload, list(filter(None, own)))
+            run["rows"] |= bench.measure(workload, [*filter(None, own), *variants])
             stolen, total = (now - then for now, then in zip(processor_ticks(), before))
             run["stolen"][workload.name] = stolen / total
             if workload.persistence == "durable" and not workload.sync_us:
@@ -446,9 +465,10 @@ def parse_arguments():
     add("--kiwi-binary", default=str(paths.kiwi_server()))
     add("--kiwi-option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
     add("--load-client", default=str(paths.build_dir / "tests/bench/workload_load"))
-    add("--peers", help=f"targets refer to the first peer (default: {','.join(PEERS)})")
+    add("--peers", help=f"targets refer to the first peer (default: {','.join(USUAL_PEERS)})")
     add("--peer", action="append", default=[], metavar="NAME=BINARY", help="use this program for a peer")
     add("--against", metavar="OLD_BINARY", help="compare with an older build of Kiwi")
+    add("--section", choices=SECTIONS, help="run only the workloads of this section of the page")
     add("--only", help=f"names or prefixes, separated by commas:\n{', '.join(w.name for w in WORKLOADS)}")
     add("--rounds", type=int, help=f"default: as in workloads.py; {against.ROUNDS} with --against")
     add("--scale", type=float, help="multiply all durations; fills keep their size")
@@ -461,15 +481,17 @@ def parse_arguments():
     if args.quick:
         args.rounds, args.scale, args.data_scale = 1, args.scale or 0.04, 0.01
     if args.against:
-        args.only, args.scale = args.only or "set-64b,get", args.scale or 0.25
+        args.only, args.scale = args.only or ("" if args.section else "set-64b,get"), args.scale or 0.25
         args.rounds = args.rounds or against.ROUNDS
     args.scale = args.scale or 1
     args.published = not (args.only or args.quick or args.kiwi_option)
     args.output = args.output or (page.DOCS if args.published else BUILD)
-    args.prefixes = tuple((args.only or "").split(","))
-    for prefix in args.prefixes:
-        if not any(workload.name.startswith(prefix) for workload in WORKLOADS):
-            parser.error(f"--only: no workload begins with {prefix}")
+    prefixes = tuple((args.only or "").split(","))
+    args.workloads = [workload for workload in WORKLOADS
+                      if workload.name.startswith(prefixes) and args.section in (None, workload.section)]
+    for prefix in prefixes:
+        if not any(workload.name.startswith(prefix) for workload in args.workloads):
+            parser.error(f"--only: no workload{' of that section' if args.section else ''} begins with {prefix}")
     return args
 
 
@@ -489,10 +511,9 @@ def main():
         signal.signal(number, exit_cleanly)
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))  # For thousands of connections.
-    workloads = [workload for workload in WORKLOADS if workload.name.startswith(args.prefixes)]
     with tempfile.TemporaryDirectory(prefix="kiwi-bench-", dir=args.dir) as folder:
         compare = compare_builds if args.against else compare_peers
-        return 0 if compare(Bench(args, pathlib.Path(folder)), workloads) else 1
+        return 0 if compare(Bench(args, pathlib.Path(folder)), args.workloads) else 1
 
 
 if __name__ == "__main__":

@@ -6,7 +6,9 @@ Parts (--only takes names or prefixes of them):
   weighted   the same command from three levels at once: everybody's share
   channel    clients spread over three priorities against all at one, and the priority channel alone
   metrics    what part of the processor time figures and log lines take, by perf
+  storage    a write through the storage interface against one to RocksDB itself
   steps      a load that goes up and down: elastic pools against fixed ones of the maximum size; a plot
+  reaction   the time from a step of the load until a pool has a new thread, many times for each pool
   crowd      ten thousand connections that move between loops while they pipeline, every reply checked
   overload   timely replies at twice the capacity, with client timeouts of 0.1 to 1 s
 
@@ -16,6 +18,7 @@ import argparse
 import json
 import os
 import pathlib
+import random
 import re
 import selectors
 import shutil
@@ -47,6 +50,9 @@ HIGH_KINDS = ("get", "set", "hget")
 HIGH = tuple(f"{kind}:priority={{high}},connections=4,rate={HIGH_RATE},mix={kind},keys={KEYS}"
              for kind in HIGH_KINDS)
 SORT = ("SORT", "list", "LIMIT", 0, 1)
+# For each pool, the names of its threads, and a load that is too much for one of them.
+STEP_LOADS = {"event loops": ("kiwi-net-", "step:connections=50,depth=1000,mix=hot"),
+              "workers": ("kiwi-worker-", "step:connections=200,mix=hgetall")}
 OVERLOADS = {"reads on workers": SORT, "writes": (*SORT, "STORE", "first")}
 
 
@@ -98,7 +104,7 @@ class Bench:
 
     def channel(self):
         alone = self.micro(self.args.channel_bench)
-        sides = dict(zip(report.COST_SIDES, (("high", "normal", "low"), ("normal",) * 3)))
+        sides = dict(zip(report.COST_SIDES, (("high", "normal", "low"), ("normal",) * 3, ("normal",))))
         return f"{self.args.cost_rounds} rounds", report.cost(self.compare(sides)) + report.channel_alone(alone)
 
     def metrics(self):
@@ -130,11 +136,17 @@ class Bench:
         percents = re.findall(r"^ *([\d.]+)% +(.*)$", table, re.M)
         return sum(float(percent) for percent, symbol in percents if RECORDS.search(symbol))
 
-    def micro(self, program):
-        """Runs a Google Benchmark program, and returns its medians by name."""
+    def storage(self):
+        medians = self.micro(self.args.storage_bench, "DirectRocksDb|ThroughTheBackend/rocksdb", repetitions=31)
+        return "31 rounds", report.storage(medians)
+
+    def micro(self, program, only=".", repetitions=9):
+        """Runs a Google Benchmark program, and returns its medians by name. Its files are in memory."""
         done = subprocess.run([program, "--benchmark_format=json", "--benchmark_min_time=0.1",
-                               "--benchmark_repetitions=9", "--benchmark_enable_random_interleaving=true"],
-                              check=True, capture_output=True, text=True, timeout=300)
+                               f"--benchmark_filter={only}", f"--benchmark_repetitions={repetitions}",
+                               "--benchmark_enable_random_interleaving=true"],
+                              env=os.environ | {"TMPDIR": "/dev/shm"}, check=True, capture_output=True, text=True,
+                              timeout=300)
         return {b["run_name"]: b for b in json.loads(done.stdout)["benchmarks"] if b.get("aggregate_name") == "median"}
 
     def compare(self, sides):
@@ -151,7 +163,7 @@ class Bench:
                 prefill(server.start())
             for name, (test, depth) in loads.items():
                 for i in range(self.args.cost_rounds):
-                    for side in names if i % 2 == 0 else names[::-1]:
+                    for side in names[i % len(names):] + names[:i % len(names)]:
                         figures[name][side].append(self.closed_loop(servers[side], sides[side], test, depth))
                 print(report.cost_line(name, names, figures[name]), flush=True)
         finally:
@@ -162,11 +174,12 @@ class Bench:
     def closed_loop(self, server, priorities, test, depth):
         classes = [f"class{i}:priority={priority},connections=16,depth={depth},mix={test},keys={KEYS}"
                    for i, priority in enumerate(priorities)]
-        seconds, before = self.args.cost_seconds, server_cpu(server)
+        seconds, before = self.args.cost_seconds, server.processor_seconds()
         total = self.load(server, seconds, classes, "--warm-up", "0").result()["all"]
         if total["errors"]:
             raise RuntimeError(f"the server replied {total['last_error']}")
-        return {"rate": total["rate"], "cpu_us": (server_cpu(server) - before) / (total["rate"] * seconds) * 1e6}
+        spent = server.processor_seconds() - before
+        return {"rate": total["rate"], "cpu_us": spent / (total["rate"] * seconds) * 1e6}
 
     def steps(self):
         seconds = self.args.step_seconds * len(report.STEPS)
@@ -192,7 +205,7 @@ class Bench:
 
     def one_climb(self, server, seconds, classes):
         watcher = Watcher(server)
-        cpu_before = server_cpu(server)
+        cpu_before = server.processor_seconds()
         before = watcher.look()
         watcher.start()
         load = self.load(server, seconds, classes, "--warm-up", "0", "--series", str(report.SERIES_MS))
@@ -200,11 +213,42 @@ class Bench:
         result = load.result()
         after = watcher.finish()
         return {"load": result, "seen": watcher.seen, "resizes": watcher.resizes,
-                "cpu": server_cpu(server) - cpu_before,
+                "cpu": server.processor_seconds() - cpu_before,
                 "thread_seconds": {pool: float(after[f"{pool}_thread_seconds"]) -
                                    float(before[f"{pool}_thread_seconds"])
                                    for pool in ("network", "storage")},
                 "moves": int(after["network_moves"])}
+
+    def reaction(self):
+        times = {pool: [] for pool in STEP_LOADS}
+        for _ in range(self.args.reaction_rounds):
+            for pool, (prefix, load) in STEP_LOADS.items():
+                times[pool].append(self.time_growth(prefix, load))
+        return f"{self.args.reaction_rounds} rounds", report.reaction(times)
+
+    def time_growth(self, prefix, step):
+        """Returns the milliseconds until a new server starts a thread for the load."""
+        with self.server({"raft.fsync": "no"}) as server:
+            server.command("HSET", "hash:big", *fields(0, HASH_FIELDS["big"]))
+            load = self.load(server, report.REACTION_LIMIT_MS / 1000, [step], "--warm-up", "0", "--hold")
+            load.wait_connected()
+            # A light load keeps the autoscaler sampling, so the step falls anywhere between two of its samples.
+            with server.client() as client:
+                for _ in range(random.randrange(100, 200)):
+                    client.command("GET", "key")
+                    time.sleep(0.002)
+            tasks = pathlib.Path(f"/proc/{server.process.pid}/task")
+            known, begin = set(tasks.iterdir()), time.monotonic()
+            load.go()
+            try:
+                while (passed_ms := 1000 * (time.monotonic() - begin)) < report.REACTION_LIMIT_MS:
+                    if any((task / "comm").read_text().startswith(prefix) for task in set(tasks.iterdir()) - known):
+                        break
+                    time.sleep(0.002)
+                return passed_ms
+            finally:
+                load.process.kill()
+                load.process.communicate()
 
     def crowd(self):
         clients, processes = self.args.crowd, 4
@@ -368,12 +412,6 @@ def loops_are(client, count):
     return int(figures["network_threads"]) == int(figures["network_threads_alive"]) == count
 
 
-def server_cpu(server):
-    """User and system seconds of the process so far."""
-    fields = pathlib.Path(f"/proc/{server.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def benchmark_command(server, test, pipeline):
     return [paths.reference("redis-benchmark"), "-h", "127.0.0.1", "-p", str(server.port), "-c", "50", "-d", "64", "-r",
             str(KEYS),
@@ -408,6 +446,7 @@ def main():
     parser.add_argument("--step-seconds", type=float, default=5)
     parser.add_argument("--step-gets", type=float, default=20000, help="pipelines a second at the top")
     parser.add_argument("--step-scans", type=float, default=1500, help="HGETALLs a second at the top")
+    parser.add_argument("--reaction-rounds", type=int, default=25)
     parser.add_argument("--crowd", type=int, default=10_000, help="connections")
     parser.add_argument("--crowd-seconds", type=float, default=20)
     parser.add_argument("--overload-seconds", type=float, default=15)
@@ -418,9 +457,11 @@ def main():
     args.kiwi_binary = build / "src/kiwi-server"
     args.load_client = str(build / "tests/bench/runtime_load")
     args.channel_bench = str(build / "tests/bench/priority_channel_bench")
+    args.storage_bench = str(build / "tests/bench/storage_bench")
     if args.quick:
         args.rounds, args.seconds, args.cost_rounds, args.cost_seconds = 2, 2.0, 3, 0.5
         args.step_rounds, args.step_seconds, args.crowd_seconds, args.overload_seconds = 1, 3.0, 5.0, 10.0
+        args.reaction_rounds = 3
 
     bench = Bench(args)
     parts = {name: getattr(bench, name) for name in report.PARTS}

@@ -11,6 +11,7 @@
 //     depth=1                   commands a pipeline
 //     mix=get                   words joined by +, taken by turns; word*3 is three turns:
 //                               get set incr        one of a million keys (keys=N: of N)
+//                               hot                 INCR of one key, which costs the client little
 //                               keys                KEYS with a pattern that matches nothing
 //                               hget hmid hgetall   HGETALL of one of hash:0 to hash:999, of
 //                                                   hash:mid, and of hash:big
@@ -305,6 +306,8 @@ class LoadClass {
     if (word == "check") return AppendChecked(c);
     if (word == "get") {
       AppendCommand({"GET", RandomKey(spec_.keys)}, &c->out);
+    } else if (word == "hot") {
+      c->out += "*2\r\n$4\r\nINCR\r\n$3\r\nhot\r\n";
     } else if (word == "set") {
       AppendCommand({"SET", RandomKey(spec_.keys), value}, &c->out);
     } else if (word == "incr") {

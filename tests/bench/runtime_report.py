@@ -6,14 +6,15 @@ import subprocess
 from page import RATE, Row, judged, measured
 from report import cell, median
 
-PARTS = ("priority", "weighted", "channel", "metrics", "steps", "crowd", "overload")
+PARTS = ("priority", "weighted", "channel", "metrics", "storage", "steps", "reaction", "crowd", "overload")
 STEPS = (0.1, 0.4, 1.0, 0.6, 0.1, 0.1)  # Fractions of the full load.
 SERIES_MS = 100
 WANTED_RATIO = 0.5  # Of the p99 without priorities.
 WANTED_SHARES = {"high": 3 / 6, "normal": 2 / 6, "low": 1 / 6}
 WANTED_RATE = 0.95  # With three priorities, of the rate with one.
-COST_SIDES = ("three priorities", "one priority")
+COST_SIDES = ("three priorities", "one priority", "one priority, 16 connections")
 WANTED_REACTION_MS = 100
+REACTION_LIMIT_MS = 2000  # A pool that has not grown by then counts with this time.
 WANTED_THREAD_SECONDS = 0.8  # The largest allowed ratio to the fixed pools.
 WANTED_TIMELY = 0.7  # Of the capacity.
 KIND_NAMES = {"all": "all together", "get": "GET", "set": "SET", "hget": "HGETALL of 10 fields"}
@@ -111,11 +112,18 @@ def metrics(shares):
             for load, percents in shares.items()]
 
 
+def storage(benchmarks):
+    out = []
+    for sync, case in enumerate(("without a sync", "with a sync")):
+        direct, through = (benchmarks[f"{name}/sync:{sync}"]["real_time"]
+                           for name in ("DirectRocksDb", "ThroughTheBackend/rocksdb"))
+        out += [measured(case, "RocksDB itself", "µs", [direct], 1e3, 2),
+                measured(case, "through the interface", "µs", [through], 1e3, 2),
+                measured(case, "", "overhead, %", [100 * (through / direct - 1)], at_most=5)]
+    return out
+
+
 # ---- steps
-
-def reactions(run):
-    return [int(r["reaction_ms"]) for r in run["resizes"] if r["cause"] == "high-pressure"]
-
 
 def done(run):
     return run["load"]["all"]["rate"]
@@ -125,7 +133,7 @@ def steps_line(mode, run):
     return (f"{mode:8} {done(run) / 1e3:.1f} k/s  thread-seconds {sum(run['thread_seconds'].values()):.0f}  "
             f"cpu {run['cpu']:.1f} s  p99 {run['load']['gets']['p99_ms']:.1f}, "
             f"{run['load']['scans']['p99_ms']:.1f} ms  "
-            f"resizes {len(run['resizes'])}  reactions {reactions(run)} ms")
+            f"resizes {len(run['resizes'])}")
 
 
 def steps(figures, step_seconds):
@@ -143,10 +151,15 @@ def steps(figures, step_seconds):
         out += [measured(name, mode, "median", each, 1, digits) for mode, each in values.items()]
         if fixed := median(values["fixed"]):
             out.append(measured(name, "", "ratio", [median(values["elastic"]) / fixed], 1, 2, **target))
-    if times := [t for run in figures["elastic"] for t in reactions(run)]:
-        where = "growth of a pool", "elastic"
-        out += [Row(*where, "times", str(len(times))), measured(*where, "median reaction, ms", times, 1, 0),
-                measured(*where, "longest reaction, ms", [max(times)], 1, 0, at_most=WANTED_REACTION_MS)]
+    return out
+
+
+def reaction(times):
+    """`times` maps each pool to the milliseconds of its growths."""
+    out = []
+    for pool, each in times.items():
+        out += [Row(pool, "Kiwi", "steps", str(len(each))), measured(pool, "Kiwi", "median, ms", each, 1, 0),
+                measured(pool, "Kiwi", "longest, ms", [max(each)], 1, 0, at_most=WANTED_REACTION_MS)]
     return out
 
 

@@ -18,7 +18,6 @@ import time
 
 import page
 import report
-from runtime import server_cpu
 from testing import paths
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, ok
@@ -99,9 +98,9 @@ def migrate(pair, keys):
 def await_idle(servers):
     """Waits until the servers have finished their checkpoints, rewrites and deletions."""
     def idle():
-        before = sum(map(server_cpu, servers))
+        before = sum(map(Server.processor_seconds, servers))
         time.sleep(1)
-        return sum(map(server_cpu, servers)) - before < 0.1
+        return sum(map(Server.processor_seconds, servers)) - before < 0.1
     wait_until("the servers are idle", idle, 300)
     os.sync()
 
@@ -132,10 +131,10 @@ def microseconds_per_write(servers, tags, writes):
         subprocess.run([paths.reference("valkey-benchmark"), "-p", str(server.port), "-c", "50", "-P", "16",
                         "-r", "100000", "-n", str(writes), "-q", "SET", f"{{{tag}}}:__rand_int__", "x" * 64],
                        check=True, stdout=subprocess.DEVNULL)
-    before = sum(map(server_cpu, servers))
+    before = sum(map(Server.processor_seconds, servers))
     with concurrent.futures.ThreadPoolExecutor() as pool:
         list(pool.map(load, servers, tags))
-    return (sum(map(server_cpu, servers)) - before) * 1e6 / (writes * len(servers))
+    return (sum(map(Server.processor_seconds, servers)) - before) * 1e6 / (writes * len(servers))
 
 
 def processor_times(args, folder):

@@ -1,4 +1,5 @@
 """The workloads of `make bench` and their targets."""
+import os
 from dataclasses import dataclass, field, replace
 
 KB = 1024
@@ -31,6 +32,8 @@ DIMENSIONS, RECALL = 768, 0.95
 SHOWN = ("three-durable", "three-cache", "zones-durable", "zones-cache", "fill-1gb", "set-64b", "set-4kb", "get",
          "cache-64b", "cache-full-1gb")
 SHOWN_SECONDS = 5
+# Each section has its own rows in the data file, so it can be measured and published without the others.
+SECTIONS = PEERS, FULL_CACHE, BACKENDS, FIXED_POOLS = "peers", "full-cache", "backends", "fixed-pools"
 
 
 @dataclass(frozen=True)
@@ -38,7 +41,8 @@ class Phase:
     """One run of the load client; see workload_load.cc. A phase without a title only prepares the next ones.
 
     `ratio` is the least wanted throughput, relative to the first peer. `no_worse` names the figures in which Kiwi must
-    match that peer. `wait_ratio` limits its p99 and its longest wait, and `memory_ratio` its peak private memory.
+    match that peer. `p99_ratio` limits its p99, `wait_ratio` its longest wait, `user_ratio` its processor time outside
+    the kernel, and `memory_ratio` its peak private memory.
     With several nodes, a peer's client sends WAIT after each pipeline, unless `waits` is false. With `joins`, a further
     node joins after a third of the time.
     With `spread`, the connections go to all nodes of Kiwi, as behind one address, but still to a peer's primary.
@@ -61,7 +65,9 @@ class Phase:
     distribution: str = "uniform"
     ratio: float = 0
     no_worse: tuple = ()
+    p99_ratio: float = 0
     wait_ratio: float = 0
+    user_ratio: float = 0
     memory_ratio: float = 0
     waits: bool = True
     joins: bool = False
@@ -83,6 +89,8 @@ class Workload:
     With `sync_us`, each node has a simulated disk, whose syncs take between these two times. With `round_trip_us`, each
     node is in a zone of its own.
     `peer` replaces the usual peers, whose packages lack JSON and search. With `alone`, Kiwi has no peer.
+    `variants` maps names to options of further Kiwi servers, which take turns like peers. A phase's `ratio` applies to
+    each of them.
     """
     name: str
     rounds: int
@@ -96,6 +104,8 @@ class Workload:
     round_trip_us: int = 0
     peer: str = ""
     alone: bool = False
+    variants: dict = field(default_factory=dict)
+    section: str = PEERS
 
     def scaled(self, time, data, published):
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
@@ -120,24 +130,61 @@ def lru(megabytes):
 def in_cache(title, commands, keys, value_bytes, pipeline=1, *, ratio=1.0, seconds=8, **rest):
     """Returns a phase with the targets of the cache mode."""
     title = f"Cache: {title}" + (f", pipeline {pipeline}" if pipeline > 1 else "")
-    return Phase(title, commands, keys, value_bytes, pipeline, seconds, ratio=ratio, wait_ratio=1.5, **rest)
+    return Phase(title, commands, keys, value_bytes, pipeline, seconds, ratio=ratio, p99_ratio=1.5, wait_ratio=1.5,
+                 **rest)
 
 
-def full_cache(size, megabytes, seconds):
-    """Returns the workloads of a full cache: on one node, and on three while a fourth joins."""
-    keys, name = megabytes * KB, size.replace(" ", "").lower()
-    alone = in_cache(f"SET 1 KB into a full {size}", SET, 4 * keys, KB, 16, seconds=seconds, memory_ratio=1.05)
-    joining = Phase(f"Cache: SET 1 KB into a full {size}, three nodes, a fourth joins", SET, 4 * keys, KB,
-                    seconds=2 * seconds, memory_ratio=1.2, waits=False, joins=True)
-    return (Workload(f"cache-full-{name}", 2, (fill("", keys), alone), **lru(megabytes)),
-            Workload(f"cache-join-{name}", 1, (fill("", keys), joining), nodes=3, **lru(megabytes)))
+def joining(size, megabytes, seconds):
+    """Returns the workload of a full cache of three nodes, which a fourth joins."""
+    keys = megabytes * KB
+    phase = Phase(f"Cache: SET 1 KB into a full {size}, three nodes, a fourth joins", SET, 4 * keys, KB,
+                  seconds=seconds, memory_ratio=1.2, waits=False, joins=True)
+    return Workload(f"cache-join-{size.replace(' ', '').lower()}", 1, (fill("", keys), phase), nodes=3,
+                    **lru(megabytes))
 
 
-def evicting(name, title, filled_bytes, value_bytes, pipeline=1, **rest):
-    """Returns a cache of 128 MB that is full of values of `filled_bytes`, and then gets SETs that nearly all evict."""
-    keys = 256 * KB * KB // (filled_bytes + 64)
-    phase = in_cache(f"SET {title} into a full 128 MB", SET, 8_000_000, value_bytes, pipeline, seconds=5, **rest)
-    return Workload(f"cache-evict-{name}", 3, (fill("", keys, filled_bytes), phase), **lru(128))
+def evicting(nodes):
+    """Returns the caches of 128 MB that are full, and then get SETs that nearly all evict."""
+    def phase(title, value_bytes, pipeline=1, ratio=1.0, **rest):
+        targets = {"ratio": 1.5 if pipeline == 1 else 2.0}
+        if nodes == 1:
+            targets = {"ratio": ratio, "user_ratio": 0.6, "wait_ratio": 1.5, "memory_ratio": 1.05}
+        return Phase(f"Full cache, {'one node' if nodes == 1 else 'three nodes'}: {title}", SET, 8_000_000,
+                     value_bytes, pipeline, seconds=3, p99_ratio=1.25, **targets, **rest)
+
+    def filled(size, value_bytes, *phases):
+        keys = 256 * KB * KB // (value_bytes + 64)
+        return Workload(f"evict-{nodes}-{size}", 5, (fill("", keys, value_bytes), *phases), nodes=nodes,
+                        section=FULL_CACHE, **lru(128))
+    return (filled("64b", 64, phase("64 B", 64), phase("64 B, 2,000 connections", 64, connections=2000),
+                   phase("1 KB after 64 B, pipeline 16", KB, 16)),
+            filled("1kb", KB, phase("1 KB, pipeline 16", KB, 16, ratio=1.5)),
+            filled("4kb", 4 * KB, phase("4 KB", 4 * KB)))
+
+
+def backends(suffix, nodes, *phases):
+    """Returns a workload that compares the default backend with the two others that store the log on disk."""
+    variants = {name: {"storage.backend": name.lower()} for name in ("RocksDB", "LevelDB")}
+    return Workload(f"backends-{suffix}", 3, (fill("", 200_000, 64), *phases), nodes=nodes, alone=True,
+                    variants=variants, section=BACKENDS)
+
+
+def fixed_pools():
+    """Returns the workload that compares the default options with pools of one thread, and of one for each core."""
+    def fixed(threads):
+        return {f"runtime.{pool}-threads-{bound}": threads for pool in ("network", "storage")
+                for bound in ("min", "max")}
+
+    def phase(title, commands, pipeline=1, **rest):
+        return Phase(f"Pools: {title}", commands, 100_000, pipeline=pipeline, seconds=2, ratio=0.95, **rest)
+    return Workload("fixed-pools", 5, (
+        fill("", 100_000, 64), fill("", 5000, commands=("1 RPUSH list {score}",)),
+        phase("GET", GET), phase("SET", SET),
+        phase("GET, pipeline 16", GET, 16), phase("SET, pipeline 16", SET, 16),
+        phase("GET, pipeline 1,000", GET, 1000), phase("SET, pipeline 1,000", SET, 1000),
+        phase("nine GETs to one SET, 2,000 connections", MIXED, connections=2000),
+        phase("SORT of 5,000 elements", ("1 SORT list LIMIT 0 1",), connections=100)),
+        alone=True, variants={"smallest": fixed(1), "one a core": fixed(os.cpu_count())}, section=FIXED_POOLS)
 
 
 def replicated(suffix, pipeline, **target):
@@ -259,12 +306,11 @@ WORKLOADS = (
         Phase("", ("1 SET {key} {value} EX {ttl}",), 500_000, KB, 16, requests=800_000, distribution="zipf"),
         in_cache("Zipf, 1 KB", CACHE, 500_000, KB, **ZIPF),
         in_cache("Zipf, 1 KB", CACHE, 500_000, KB, 16, ratio=1.1, **ZIPF)), **lru(128)),
-    *full_cache("128 MB", 128, 10),
-    evicting("64b", "64 B", 64, 64),
-    evicting("4kb", "4 KB", 4 * KB, 4 * KB),
-    evicting("growing", "1 KB after 64 B", 64, KB, 16),
-    evicting("connections", "64 B over 2,000 connections", 64, 64, connections=2000),
-    *full_cache("1 GB", 1024, 30),
+    joining("128 MB", 128, 20),
+    Workload("cache-full-1gb", 2, (
+        fill("", KB * KB),
+        in_cache("SET 1 KB into a full 1 GB", SET, 4 * KB * KB, KB, 16, seconds=30, memory_ratio=1.05)), **lru(1024)),
+    joining("1 GB", 1024, 60),
     Workload("cache-three", 2, (
         replicated("against WAIT 1", 1, ratio=2.0),
         replicated("against WAIT 1, pipeline 16", 16, ratio=2.0),
@@ -297,4 +343,12 @@ WORKLOADS = (
         fill("", 500_000),
         Phase("Three nodes, SET 1 KB, one member replaced", SET, 500_000, KB, seconds=600)),
         kind="replacement", alone=True),
+    *evicting(1),
+    *evicting(3),
+    backends("one", 1, Phase("One node: SET 64 B", SET, 200_000, seconds=3),
+             Phase("One node: SET 64 B, pipeline 16", SET, 200_000, pipeline=16, seconds=3),
+             Phase("One node: GET 64 B", GET, 200_000, seconds=3),
+             Phase("One node: SET 4 KB", SET, 50_000, 4 * KB, seconds=3)),
+    backends("three", 3, Phase("Three nodes: SET 64 B", SET, 200_000, seconds=3, spread=True)),
+    fixed_pools(),
 )

@@ -351,10 +351,10 @@ class Server:
         """Returns the highest private_bytes() since forget_peak(). The pages of files must not change much."""
         return self.peak_bytes() - self._memory("RssFile")
 
-    def processor_seconds(self):
-        """Returns the user and system time of the server, and of its children that have ended."""
+    def processor_seconds(self, system=True):
+        """Returns the user time of the server and of its children that have ended, and by default the system time."""
         fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(int, fields[11:15:1 if system else 2])) / os.sysconf("SC_CLK_TCK")
 
     def wake_ups(self):
         """Returns the voluntary context switches of each running thread, by its id."""
