@@ -105,12 +105,15 @@ void Connection::OnEvent(void* owner, int status, int events) {
 }
 
 // A connection that is paused or waits for a turn stays in the poll set at first, because usually
-// it is read again before the next poll. Only a second report of its input ends the polling.
+// it is read again before the next poll. A second report of its input ends the polling of a paused
+// one. One that waits is likely to wait again, so it is edge-triggered for as long as it is sliced.
 void Connection::OnReadable() {
+  if (awaits_turn_ && poller_->UseEdgeTrigger()) return;
   if (!reading()) return UpdateWatch(/*stop_reading=*/true);
   readable_ns_ = loop_->woke_ns.load(std::memory_order_relaxed);
   if (pinned_) return ReadInput();
   if (reported_ || AwaitTurn()) return;
+  poller_->UseLevelTrigger();
   reported_ = true;
   loop_->readable.push_back(this);
   // Do not wait for the end of the poll. After 1,024 events, libuv polls again, up to 48 times, and
@@ -171,7 +174,7 @@ void Connection::NoteHangUp() {
 
 void Connection::TakeTurn() {
   awaits_turn_ = false;
-  if (!open() || !reading() || AwaitRoom()) return;
+  if (!open() || !reading() || AwaitRoom()) return poller_->UseLevelTrigger();
   UpdateWatch(/*stop_reading=*/false);
   ReadInput();
   // The peer may have left meanwhile. The handler must learn that before it runs the requests.
@@ -268,6 +271,7 @@ ssize_t Connection::Receive() {
   const size_t room = std::min(input_.room(), kMaxReadBytes);
   ssize_t n =
       tls_ != nullptr ? tls_->Read(input_.tail(), room) : ::recv(fd_, input_.tail(), room, 0);
+  poller_->OnRead(/*emptied=*/tls_ == nullptr && std::cmp_less(n, room));
   if (n <= 0) return n;
   input_.Commit(static_cast<size_t>(n));
   // Bytes buffered in the TLS session trigger no event, so read them now.

@@ -56,39 +56,6 @@ class FunctionTask final : public LoopTask {
 
 }  // namespace
 
-// --- Poller ---
-
-Poller* Poller::Open(Loop::Impl& loop, int fd, void* owner, OnEvent on_event) {
-  if (!loop.unusable.ok()) return nullptr;
-  std::unique_ptr<Poller> poller(new Poller(loop, owner, on_event));
-  if (uv_poll_init(&loop.uv, &poller->handle_, fd) != 0) return nullptr;
-  poller->handle_.data = poller.get();
-  return poller.release();
-}
-
-void Poller::Watch(int events) {
-  if (events == watched_) return;
-  watched_ = events;
-  const int result =
-      events == 0 ? uv_poll_stop(&handle_) : uv_poll_start(&handle_, events, &Poller::Dispatch);
-  KIWI_CHECK(result == 0, "a poll handle refused to start or stop");
-}
-
-void Poller::Close() {
-  owner_ = nullptr;
-  uv_close(reinterpret_cast<uv_handle_t*>(&handle_), [](uv_handle_t* handle) {
-    const std::unique_ptr<Poller> done(static_cast<Poller*>(handle->data));
-  });
-}
-
-void Poller::Dispatch(uv_poll_t* handle, int status, int events) {
-  auto* self = static_cast<Poller*>(handle->data);
-  self->loop_.OnPollReturned();
-  self->loop_.had_event = true;
-  if (status < 0) self->watched_ = 0;  // libuv has stopped the handle
-  if (self->owner_ != nullptr) self->on_event_(self->owner_, status, events);
-}
-
 // --- Loop::Impl ---
 
 Loop::Impl::Impl(Loop* self, const LoopOptions& o)
@@ -314,6 +281,7 @@ void Loop::Impl::CloseHandles() {
     std::exchange(alarm.poller, nullptr)->Close();
     close(alarm.fd);
   }
+  edges.Close();
   for (Timer& timer : timers) uv_close(reinterpret_cast<uv_handle_t*>(&timer.handle), nullptr);
   uv_run(&uv, UV_RUN_DEFAULT);
 }

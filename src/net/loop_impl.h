@@ -21,6 +21,7 @@
 #include "net/buffers.h"
 #include "net/input_room.h"
 #include "net/loop.h"
+#include "net/poller.h"
 #include "net/socket_batch.h"
 
 namespace kiwi::net {
@@ -118,33 +119,6 @@ class Spinning {
 
 class Connection;
 
-// A libuv poll handle for one descriptor on one loop. libuv releases a handle only at the end of an
-// iteration, so the poller is allocated separately and can outlive its owner.
-class Poller {
- public:
-  using OnEvent = void (*)(void* owner, int status, int events);
-
-  // Returns null if the descriptor cannot be polled. The caller still owns the descriptor.
-  static Poller* Open(Loop::Impl& loop, int fd, void* owner, OnEvent on_event);
-  // `events` is a combination of UV_READABLE, UV_WRITABLE and UV_DISCONNECT, or 0.
-  void Watch(int events);
-  int watched() const { return watched_; }
-  // Stops polling; the poller is freed later. No further events are delivered, so the caller may
-  // close the descriptor or move it to another loop right away.
-  void Close();
-
- private:
-  Poller(Loop::Impl& loop, void* owner, OnEvent on_event)
-      : loop_(loop), owner_(owner), on_event_(on_event) {}
-  static void Dispatch(uv_poll_t* handle, int status, int events);
-
-  Loop::Impl& loop_;
-  void* owner_;
-  OnEvent on_event_;
-  int watched_ = 0;
-  uv_poll_t handle_;
-};
-
 struct Loop::Impl {
   Impl(Loop* self, const LoopOptions& o);
 
@@ -210,6 +184,7 @@ struct Loop::Impl {
   InputRoom room{options.held_input_bytes_max};
   // Readable connections that wait for Loop::ReadNext, by priority.
   std::array<std::deque<Connection*>, scheduler::kPriorityCount> turns;
+  EdgeSet edges;
   scheduler::Priority sliced_from = scheduler::Priority::kHeavy;
   std::vector<std::function<void()>> after_output;
   size_t lingering = 0;  // Number of connections that will close once their pending output is sent.

@@ -19,7 +19,8 @@ constexpr int64_t kMinClients = 16;
 // The server's own descriptors: standard streams, the log file, listening sockets, locks, /proc,
 // and the files written by CONFIG REWRITE and backups.
 constexpr int64_t kOwnFiles = 48;
-constexpr int64_t kFilesPerLoop = 2;
+// Two epoll sets, an eventfd, a timerfd, and libuv's pipe for signals.
+constexpr int64_t kFilesPerLoop = 6;
 // A storage backend's files other than its tables: logs, manifests, folders.
 constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;

@@ -4,7 +4,9 @@
 #include <array>
 #include <atomic>
 #include <deque>
+#include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -243,6 +245,85 @@ TEST_F(ConnectionTest, ASlicedPriorityIsReadOnlyInItsTurn) {
   OnLoop(loop_, [&] { connection->Close({}); });
   ASSERT_TRUE(Eventually([&] { return echo.closed == 1; }));
   OnLoop(loop_, [&] { EXPECT_EQ(loop_.waiting_priorities(), 0u); });
+}
+
+// A connection whose input has been reported twice before its turn, so that it is edge-triggered.
+class WaitingConnectionTest : public ConnectionTest {
+ protected:
+  void SetUp() override {
+    ConnectionTest::SetUp();
+    client_.emplace(Connect(&echo_, &connection_));
+    OnLoop(loop_, [&] { connection_->SetPriority(scheduler::Priority::kLow); });
+    ASSERT_TRUE(client_->Send("first\n"));
+    AwaitPolls();
+  }
+
+  void AwaitPolls() {
+    const uint64_t iterations = loop_.stats().iterations;
+    ASSERT_TRUE(Eventually([&] {
+      loop_.Wake();
+      return loop_.stats().iterations > iterations + 4;
+    }));
+  }
+
+  // Gives the connection its turns until `done` returns true.
+  bool TurnsUntil(const std::function<bool()>& done) {
+    return Eventually([&] {
+      OnLoop(loop_, [&] { loop_.ReadNext(scheduler::Priority::kLow); });
+      return done();
+    });
+  }
+
+  LineEcho& echo_ = New();
+  Connection* connection_ = nullptr;
+  std::optional<Client> client_;
+};
+
+TEST_F(WaitingConnectionTest, GetsFurtherTurnsForInputThatOneReadLeaves) {
+  const std::string line = std::string(100'000, 'x') + "\n";
+  ASSERT_TRUE(client_->Send(line));
+  AwaitPolls();
+  ASSERT_TRUE(TurnsUntil([&] { return loop_.stats().bytes_in == 6 + line.size(); }));
+  EXPECT_EQ(client_->Receive(6 + line.size()), "first\n" + line);
+}
+
+TEST_F(WaitingConnectionTest, FindsTheEndOfInputBehindItsLastBytes) {
+  ASSERT_EQ(::shutdown(client_->fd(), SHUT_WR), 0);
+  AwaitPolls();
+  EXPECT_TRUE(TurnsUntil([&] { return echo_.closed == 1; }));
+  EXPECT_EQ(client_->Receive(6), "first\n");
+}
+
+TEST_F(WaitingConnectionTest, LearnsOfAResetBeforeItsTurn) {
+  OnLoop(loop_, [&] { connection_->Write(std::string_view("never read\n")); });
+  AwaitPolls();
+  client_->Close();
+  EXPECT_TRUE(Eventually([&] { return echo_.closed == 1; }));
+}
+
+TEST_F(WaitingConnectionTest, KeepsItsInputIfItIsPausedAtItsTurn) {
+  OnLoop(loop_, [&] {
+    connection_->PauseReading();
+    EXPECT_TRUE(loop_.ReadNext(scheduler::Priority::kLow));
+    connection_->ResumeReading();
+  });
+  ASSERT_TRUE(TurnsUntil([&] { return echo_.inputs == 1; }));
+  EXPECT_EQ(client_->Receive(6), "first\n");
+}
+
+TEST_F(WaitingConnectionTest, IsReadToItsEndInABatchOnceItsPriorityHasRisen) {
+  ASSERT_TRUE(TurnsUntil([&] { return echo_.inputs == 1; }));
+  std::deque<Client> others;
+  for (int i = 0; i < 8; ++i) others.push_back(Connect(&echo_));
+  AwaitPolls();
+  OnLoop(loop_, [&] {
+    connection_->SetPriority(scheduler::Priority::kNormal);
+    for (Client& other : others) ASSERT_TRUE(other.Send("other\n"));
+    ASSERT_TRUE(client_->Send("last\n"));
+    ASSERT_EQ(::shutdown(client_->fd(), SHUT_WR), 0);
+  });
+  EXPECT_EQ(client_->Receive(11), "first\nlast\n");
+  EXPECT_TRUE(client_->AtEnd());
 }
 
 // The buffer for a large value grows with the bytes received, and ends at the value's size.
