@@ -17,18 +17,15 @@ constexpr double kWaitingRelief = 0.25;
 constexpr double kWaitingMin = 0.5;
 constexpr double kThroughputTolerance = 0.03;  // A smaller loss counts as the same throughput.
 constexpr int kMaxPatience = 16;
-// How long to wait after growing a pool before judging whether that helped. The pool does not grow
+// How long a pool must be under load after a growth before that is judged. The pool does not grow
 // again until then.
 constexpr int64_t kEvaluateAfterMs = 300;
 constexpr int64_t kMaxCooldownFactor = 16;  // The longest cooldown, as a multiple of the first.
 
-// Returns true if a saturated pool with this throughput must have other work than when its last
-// growth failed. That failure then says nothing about the next one.
-bool IsOtherLoad(const std::deque<ResizeRecord>& history, double throughput) {
+// Returns true if a saturated pool with these two throughputs must have had different work.
+bool IsOtherLoad(double then, double now) {
   constexpr double kFactor = 2;
-  if (history.empty() || history.back().cause != ResizeCause::kFailedGrowth) return false;
-  const double then = history.back().throughput_before;
-  return throughput > kFactor * then || kFactor * throughput < then;
+  return now > kFactor * then || kFactor * now < then;
 }
 
 }  // namespace
@@ -54,11 +51,8 @@ int PoolScaler::Evaluate(const PoolInput& in) {
   while (!evaluating_ && !growths_.empty() && growths_.back().from >= in.threads)
     growths_.pop_back();
   const int bounded = std::clamp(in.threads, options_.min, options_.max);
-  if (bounded != in.threads) {
-    evaluating_ = false;
-    return Change(in, bounded, ResizeCause::kBounds);
-  }
-  if (evaluating_) return EvaluateGrowth(in);
+  if (bounded != in.threads) return Change(in, bounded, ResizeCause::kBounds);
+  if (evaluating_ && in.pressure != Pressure::kLow) return EvaluateGrowth(in);
   if (in.may_grow && WantsToGrow(in)) return Grow(in);
   return MaybeShrink(in);
 }
@@ -76,14 +70,17 @@ void PoolScaler::Track(const PoolInput& in) {
     if (!evaluating_) baseline_ = Window::From(in);
   }
   // A pool may be busy for hours before it may grow, and then under another load.
-  const bool must_wait = !in.may_grow || in.now_ms + kEvaluateAfterMs < cooldown_until_ms_;
+  const bool must_wait =
+      !in.may_grow || (!in.stalled && in.now_ms + kEvaluateAfterMs < cooldown_until_ms_);
   if (must_wait && !evaluating_ && in.now_ms - baseline_.at_ms >= kEvaluateAfterMs) {
-    if (in.pressure == Pressure::kHigh && IsOtherLoad(history_, baseline_.ThroughputUntil(in)))
-      cooldown_until_ms_ = 0;
+    if (in.pressure == Pressure::kHigh &&
+        IsOtherLoad(failed_throughput_, baseline_.ThroughputUntil(in)))
+      cooldown_until_ms_ = 0;  // The failure says nothing about the next growth.
     baseline_ = Window::From(in);
   }
-  baseline_.Add(in);
-  trial_.Add(in);
+  for (Window* const window : {&baseline_, &trial_})
+    evaluating_&& in.pressure == Pressure::kLow ? window->Skip(previous_, in) : window->Add(in);
+  previous_ = in;
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
   // The pool has not had to grow again soon after its last shrink, so reset the wait before the
   // next shrink to its normal length.
@@ -97,6 +94,11 @@ void PoolScaler::Window::Add(const PoolInput& in) {
   waiting_sum += in.waiting;
   ++observations;
   stalled |= in.stalled;
+}
+
+void PoolScaler::Window::Skip(const PoolInput& from, const PoolInput& to) {
+  at_ms += to.now_ms - from.now_ms;
+  commands += to.commands_done - from.commands_done;
 }
 
 double PoolScaler::Window::ThroughputUntil(const PoolInput& in) const {
@@ -124,7 +126,6 @@ int PoolScaler::Grow(const PoolInput& in) {
     shrink_patience_ = std::min(2 * shrink_patience_, kMaxPatience);
     last_shrink_ms_ = -1;
   }
-  evaluating_ = true;
   const int to = std::min(options_.max, in.threads + options_.grow_by);
   growths_.push_back({.from = in.threads,
                       .to = to,
@@ -135,13 +136,11 @@ int PoolScaler::Grow(const PoolInput& in) {
 
 int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   ResizeRecord& growth = history_.back();
-  if (in.now_ms - growth.at_ms < kEvaluateAfterMs) return in.threads;
+  if (in.now_ms - trial_.at_ms < kEvaluateAfterMs) return in.threads;
   evaluating_ = false;
   growth.throughput_after = trial_.ThroughputUntil(in);
-  const bool helps = Helps(growths_.back(), in);
-  // If the load has ended, the growth has not failed. MaybeShrink judges it later.
-  if (helps || in.pressure == Pressure::kLow) {
-    if (helps) next_cooldown_ms_ = 0;
+  if (Helps(growths_.back(), in)) {
+    next_cooldown_ms_ = 0;
     trial_ = Window::From(in);
     return in.threads;
   }
@@ -149,6 +148,7 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
                                              : std::min(2 * next_cooldown_ms_,
                                                         kMaxCooldownFactor * options_.cooldown_ms);
   cooldown_until_ms_ = in.now_ms + next_cooldown_ms_;
+  failed_throughput_ = growths_.back().throughput;
   const int back = std::clamp(growth.from, options_.min, options_.max);
   return back < in.threads ? Change(in, back, ResizeCause::kFailedGrowth) : in.threads;
 }
@@ -180,6 +180,7 @@ int PoolScaler::Change(const PoolInput& in, int to, ResizeCause cause) {
   if (to < in.threads) ++totals_.shrunk;
   if (cause == ResizeCause::kFailedGrowth) ++totals_.failed_growths;
   const bool growth = cause == ResizeCause::kHighPressure;
+  evaluating_ = growth;
   history_.push_back({.at_ms = in.now_ms,
                       .from = in.threads,
                       .to = to,
@@ -299,7 +300,8 @@ ScalerDecision Scaler::Evaluate(const Observation& o) {
   ScalerDecision decision;
   decision.backpressure_pause = BackpressurePauses(o);
   decision.storage_first = o.response_us >= options_.response_high_us ||
-                           storage_.WantsToGrow(storage) || storage_.evaluating();
+                           storage_.WantsToGrow(storage) ||
+                           (storage_.evaluating() && !storage.may_shrink);
   network.may_grow &= !decision.backpressure_pause && !decision.storage_first;
   decision.storage_threads = storage_.Evaluate(storage);
   decision.network_threads = network_.Evaluate(network);

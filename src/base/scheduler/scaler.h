@@ -19,7 +19,7 @@ namespace kiwi::scheduler {
 //   the same throughput. More threads do not make a disk faster, for example, and threads that are
 //   less busy are no gain. A failed growth is reverted, and the pool may not grow again during a
 //   cooldown that doubles with each failure. The baseline is measured only under high load, so that
-//   rising demand does not count as a gain.
+//   rising demand does not count as a gain. A pause of the load is no loss: the verdict waits.
 // - The latest growth is judged again after each period of shrink_sustain_ms, and is undone once it
 //   shows no gain. If the work has changed and needs the thread, the pool grows with a new
 //   baseline.
@@ -105,6 +105,8 @@ class PoolScaler {
       return {.at_ms = in.now_ms, .commands = in.commands_done};
     }
     void Add(const PoolInput& in);
+    // Leaves out the interval between two observations.
+    void Skip(const PoolInput& from, const PoolInput& to);
     double ThroughputUntil(const PoolInput& in) const;
     double MeanWaiting() const;
 
@@ -132,6 +134,7 @@ class PoolScaler {
   int64_t ReversalWindowMs() const;
 
   PoolScalerOptions options_;
+  PoolInput previous_;
   int64_t high_since_ms_ = -1;  // -1 while the load is not high.
   int64_t calm_at_ms_ = -1;     // When growing was last unnecessary or not allowed.
   int64_t low_since_ms_ = -1;
@@ -144,6 +147,7 @@ class PoolScaler {
   int shrink_patience_ = 1;
   int64_t cooldown_until_ms_ = 0;
   int64_t next_cooldown_ms_ = 0;
+  double failed_throughput_ = 0;  // The baseline of the growth that has caused the cooldown.
   std::deque<ResizeRecord> history_;
   ResizeTotals totals_;
 };
@@ -151,8 +155,8 @@ class PoolScaler {
 // --- both pools ---
 //
 // Scaler combines the network pool and the storage pool. The network pool does not grow while the
-// storage pool is too slow, needs to grow, or has a growth under evaluation, because more loops
-// would only lengthen its queue. Nor does it grow while backpressure events are frequent.
+// storage pool is too slow, needs to grow, or is busy with the trial of a growth, because more
+// loops would only lengthen its queue. Nor does it grow while backpressure events are frequent.
 
 struct ScalerOptions {
   // Interval between two evaluations. With a grow_sustain_ms of 50, a pool reacts within 100 ms.

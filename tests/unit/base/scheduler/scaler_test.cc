@@ -478,6 +478,28 @@ TEST(ScalerTrace, PauseAtTheVerdictDoesNotKeepLoopForGood) {
   EXPECT_EQ(loops.Run(3000, {.commands = 1000}, shared), 1);
 }
 
+TEST(ScalerTrace, JudgesGrowthByTheBurstsOfALoadThatPauses) {
+  for (const uint64_t on_two : {1000, 1800}) {
+    Loops loops;
+    for (int burst = 0; burst < 3; ++burst) {
+      loops.Run(200, {.commands = 1000}, {.commands = on_two});
+      loops.Run(250, {.busy_percent = 0}, {.busy_percent = 0});
+    }
+    EXPECT_EQ(loops.pool().totals().grown, 1u);
+    EXPECT_EQ(loops.pool().totals().shrunk, on_two == 1000 ? 1u : 0u) << on_two;
+    EXPECT_EQ(loops.pool().history().front().throughput_after, 40.0 * on_two);
+  }
+}
+
+TEST(ScalerTrace, PauseInATrialDoesNotEndItsCooldown) {
+  Loops loops;
+  const Loops::Load load = {.commands = 1000};
+  ASSERT_EQ(loops.Run(150, load, load), 2);
+  ASSERT_EQ(loops.Run(900, {}, {.busy_percent = 0}), 2);
+  EXPECT_EQ(loops.Run(5000, load, load), 1);
+  EXPECT_EQ(loops.pool().totals().grown, 1u);
+}
+
 // Runs two loops that are this busy. Every tenth observation sees an interrupted iteration.
 int LoopsAfterFiveSeconds(double busy_percent) {
   const ScalerOptions options = TestScalerOptions();
