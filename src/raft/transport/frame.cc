@@ -147,8 +147,13 @@ Status Corrupt() {
 
 }  // namespace
 
-EntriesBody::EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options)
-    : options_(options), first_(entries.front()), last_(entries.back()), count_(entries.size()) {
+EntriesBody::EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options,
+                         std::shared_ptr<int> incompressible)
+    : options_(options),
+      first_(entries.front()),
+      last_(entries.back()),
+      count_(entries.size()),
+      incompressible_(std::move(incompressible)) {
   std::string pending;
   for (const Entry& e : entries) {
     const std::string_view data = e.bytes();
@@ -209,7 +214,7 @@ EntriesBody::FramePieces EntriesBody::MakeFrame() {
   frame.type = FrameType::kEntries;
   frame.flags = static_cast<uint8_t>(kFrameLow | (rest_.empty() ? 0 : kFrameMore));
   const bool large = options_.compress_min_bytes > 0 && raw_bytes_ >= options_.compress_min_bytes;
-  if (large && incompressible_ == 0) {
+  if (large && *incompressible_ == 0) {
     std::string joined;
     if (pieces.size() > 2) {
       for (const SharedBytes& piece : pieces) joined.append(piece.bytes);
@@ -223,11 +228,12 @@ EntriesBody::FramePieces EntriesBody::MakeFrame() {
       bytes = owner->size();
       pieces.resize(1);
       pieces.push_back({owner, *owner});
-    } else {
-      incompressible_ = kSkipIncompressible;
+    } else if (bytes >= std::min(options_.compress_min_bytes, options_.frame_bytes)) {
+      // The short rest of a body says nothing about the data.
+      *incompressible_ = kSkipIncompressible;
     }
   } else if (large) {
-    --incompressible_;
+    --*incompressible_;
   }
   FrameHeader header(frame, bytes);
   for (const SharedBytes& piece : pieces) header.Cover(piece.bytes);
@@ -240,7 +246,7 @@ std::shared_ptr<EntriesBody> BodyCache::Get(const std::vector<Entry>& entries) {
   for (const Slot& slot : slots_) {
     if (auto body = slot.body.lock(); body != nullptr && body->Holds(entries)) return body;
   }
-  auto body = std::make_shared<EntriesBody>(entries, options_);
+  auto body = std::make_shared<EntriesBody>(entries, options_, incompressible_);
   if (slots_.size() < kSlots) slots_.emplace_back();
   Slot& slot = slots_[next_++ % slots_.size()];
   slot.body = body;

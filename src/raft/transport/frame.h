@@ -105,8 +105,10 @@ struct SharedBytes {
 // only on the data loop.
 class EntriesBody {
  public:
-  // `entries` must not be empty.
-  EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options);
+  // `entries` must not be empty. `incompressible` counts the frames to send uncompressed before the
+  // next attempt. Successive bodies share it, because most have only a few frames.
+  EntriesBody(const std::vector<Entry>& entries, const BodyOptions& options,
+              std::shared_ptr<int> incompressible = std::make_shared<int>(0));
 
   struct FramePieces {
     std::vector<SharedBytes> pieces;  // the frame header, then the payload pieces
@@ -132,7 +134,7 @@ class EntriesBody {
   size_t raw_bytes_ = 0;
   std::deque<SharedBytes> rest_;     // not cut into frames yet
   std::vector<FramePieces> frames_;  // finished frames
-  int incompressible_ = 0;           // frames to send uncompressed before trying again
+  const std::shared_ptr<int> incompressible_;
 };
 
 // Caches the most recent EntriesBody objects. Small ones are kept for a while, so that all peers
@@ -148,6 +150,7 @@ class BodyCache {
     std::shared_ptr<EntriesBody> kept;
   };
   const BodyOptions options_;
+  const std::shared_ptr<int> incompressible_ = std::make_shared<int>(0);
   std::vector<Slot> slots_;
   size_t next_ = 0;
 };
