@@ -148,7 +148,9 @@ void Keyspace::Impl::FreeObject(Object* object) {
 
 void Keyspace::Impl::FreeBody(Body* body) {
   if (!body->Unref()) return;  // A cursor or checkpoint still uses the body, and will free it.
-  if (body->allocation_count() <= kFreeInlineMax && body->memory_bytes() <= kFreeInlineMaxBytes) {
+  // With its header, a value of the threshold's size takes the next size class.
+  constexpr size_t kBytesMax = AllocationSize(kFreeInlineMaxBytes + 1);
+  if (body->allocation_count() <= kFreeInlineMax && body->memory_bytes() <= kBytesMax) {
     delete body;
   } else {
     lazy_free.Discard(std::shared_ptr<Body>(body));

@@ -154,6 +154,11 @@ def test_large_values_are_freed_in_the_background(client):
             wait_until(f"{fill[0]} {drop[0]}: freed in the background", lambda: lazyfree(client) == (0, done))
 
 
+def test_a_megabyte_is_freed_at_once(client):
+    assert client.pipeline([("SET", "a", b"x" * 1_000_000), ("DEL", "a")]) == ["OK", 1]
+    assert lazyfree(client) == (0, 0)
+
+
 def test_flushall_frees_only_the_used_databases_in_the_background(client):
     assert client.pipeline([("SET", "a", 1), ("SELECT", 3), ("SET", "a", 1), ("FLUSHALL",)]) == ["OK"] * 4
     wait_until("both databases are freed", lambda: lazyfree(client) == (0, 2))
