@@ -153,6 +153,7 @@ void Pipeline::Push(Request request) {
   }
   db_ = request.db_after;
   bytes_ += request.bytes.size();
+  new_bytes_ += request.bytes.size();
   requests_.push_back({.request = std::move(request)});
 }
 
@@ -170,6 +171,7 @@ Status Pipeline::Flush() {
 
 Status Pipeline::Pump(int64_t wait_ms, int other_fd) {
   if (client_ == nullptr) KIWI_RETURN_IF_ERROR(Recover({}));
+  new_bytes_ = 0;
   Status status = Write();
   if (status.ok()) {
     std::array<pollfd, 2> fds = {Interest(), pollfd{other_fd, POLLIN, 0}};
@@ -188,7 +190,7 @@ Status Pipeline::Pump(int64_t wait_ms, int other_fd) {
 Status Pipeline::Write() {
   KIWI_RETURN_IF_ERROR(client_->WriteSome({}).status());
   while (written_ < requests_.size() && (retries_.empty() || written_bytes_ > 0)) {
-    std::array<iovec, 64> parts;
+    std::array<iovec, 512> parts;
     size_t count = 0;
     size_t skip = written_bytes_;
     for (size_t i = written_; i < requests_.size() && count < parts.size(); ++i) {

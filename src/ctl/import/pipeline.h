@@ -75,7 +75,7 @@ class Pipeline final : public Queryable {
   void Push(Request request);
   // Returns true once enough requests are queued that calling Pump is worthwhile. Waiting for this
   // lets small commands share one socket write.
-  bool has_batch() const { return requests_.size() % 256 == 0 || bytes_ >= kBatchBytesMin; }
+  bool has_batch() const { return new_bytes_ >= kBatchBytesMin; }
   // Returns the events that Pump waits for. The descriptor is negative if Pump has to connect
   // first.
   pollfd Interest() const;
@@ -127,6 +127,7 @@ class Pipeline final : public Queryable {
   size_t written_ = 0;
   size_t written_bytes_ = 0;      // Bytes of requests_[written_] already sent.
   size_t bytes_ = 0;              // Total size of requests_.
+  size_t new_bytes_ = 0;          // Bytes pushed since the last Pump.
   uint64_t db_ = 0;               // The selected database after all of requests_.
   std::vector<Request> retries_;  // Requests to resend. No new request is sent before them.
   std::set<int> retry_slots_;
