@@ -297,7 +297,9 @@ def test_a_heavy_user_comes_before_a_low_job(node):
     add_users(node, "job", "shop")
     add_users(node, "batch", rules=["priority=low"])
     shop = login(node, "shop")
-    with flood([node], "job"), flood([node], "batch", key="low"):
+    script = script_of_us(node, 3000)  # With a sanitizer, 200 calls of SLOW_WRITE outlast Low's timeout.
+    with flood([node], "job", [("EVAL", script, 1, "job")] * 2), \
+            flood([node], "batch", [("EVAL", script, 1, "low")] * 2):
         await_heavy(node, {"job"}, lambda: shop.command("GET", "cart"))
         before = [int(count or 0) for count in shop.command("MGET", "job", "low")]
 
