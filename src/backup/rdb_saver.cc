@@ -193,6 +193,7 @@ uint64_t RdbSaver::Request() {
 
 Status RdbSaver::Save() {
   KIWI_RETURN_IF_ERROR(Admit());
+  const raft::CheckpointScheduler::Hurry hurry(&engine_.node().checkpoints());
   MutexLock lock(mu_);
   const uint64_t number = Request();
   while (ended_ < number && !interrupted_) save_ended_.Wait(mu_);
@@ -224,6 +225,7 @@ void RdbSaver::SaveAtSignal(int signal, int64_t timeout_ms) {
   if (skips_signal_ || std::ranges::count(words, "nosave") != 0) return;
   if (options_.points.empty() && std::ranges::count(words, "save") == 0) return;
   if (begun_ != ended_) cancelled_ = true;  // The running save is out of date already.
+  const raft::CheckpointScheduler::Hurry hurry(&engine_.node().checkpoints());
   const uint64_t number = Request();
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms);
   while (ended_ < number) {

@@ -71,7 +71,8 @@ class RdbSaver {
 
   // Blocks until a file with every write acknowledged before the call is durable. Errors:
   // kFailedPrecondition if this node's options rule out the file, kNoSpace, kAborted, and those of
-  // `catch_up` and the disk. After an error, the previous file is intact.
+  // `catch_up` and the disk. After an error, the previous file is intact. Checkpoints do not keep
+  // to their rate limit meanwhile.
   Status Save() KIWI_EXCLUDES(mu_);
   // Like Save, but returns once the save is certain to begin. Returns kBusy only if another save is
   // running. Blocks only as `catch_up` does.
@@ -80,7 +81,7 @@ class RdbSaver {
   bool Cancel() KIWI_EXCLUDES(mu_);
 
   bool has_save_points() const KIWI_EXCLUDES(mu_);
-  // Saves if the options ask for that at this signal, but waits for at most `timeout_ms`.
+  // Saves like Save if the options ask for that at this signal, but waits for at most `timeout_ms`.
   void SaveAtSignal(int signal, int64_t timeout_ms) KIWI_EXCLUDES(mu_);
   // Turns SaveAtSignal off. SHUTDOWN calls this, because it ends the process with a signal.
   void SkipSaveAtSignal() { skips_signal_ = true; }

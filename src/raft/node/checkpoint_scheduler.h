@@ -90,6 +90,18 @@ class CheckpointScheduler {
     int64_t replay_ns = 0;  // The estimated time for which a restart would replay the log.
   };
 
+  // While such an object exists, checkpoints do not pause. Any thread may create one.
+  class Hurry {
+   public:
+    explicit Hurry(CheckpointScheduler* scheduler) : count_(scheduler->hurries_) { ++count_; }
+    ~Hurry() { --count_; }
+    Hurry(const Hurry&) = delete;
+    Hurry& operator=(const Hurry&) = delete;
+
+   private:
+    std::atomic<int>& count_;
+  };
+
   // The arguments must outlive the scheduler.
   CheckpointScheduler(const NodeOptions& options, StateMachine* machine, Clock* clock)
       : options_(options), machine_(machine), clock_(clock) {}
@@ -218,6 +230,7 @@ class CheckpointScheduler {
   // UpdateThresholds).
   std::atomic<uint64_t> log_bytes_max_{options_.checkpoints.log_max_bytes};
   std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // Lowered by a running checkpoint.
+  std::atomic<int> hurries_{0};
   std::atomic<bool> failed_{false};
   std::atomic<bool> disk_full_{false};
   std::atomic<bool> closed_{false};

@@ -66,8 +66,8 @@ config::Rows NodeRows(NodeOptions& o) {
       Bytes("storage.checkpoint-bytes-per-second", &o.checkpoints.bytes_per_second, "64mb", 0,
             kUnbounded, kMutable,
             "Rate at which a checkpoint saves the data, so that the log can still use the disk; 0: "
-            "no limit. A checkpoint goes faster while the log or its replay time grows "
-            "quickly."),
+            "no limit. A checkpoint goes faster while the log or its replay time grows quickly, "
+            "and while SAVE or a shutdown waits for it."),
   };
 }
 

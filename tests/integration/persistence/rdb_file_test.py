@@ -147,6 +147,19 @@ def test_a_running_save_can_be_cancelled_and_does_not_hold_up_a_shutdown(node):
     assert not list(node.folder.glob("dump.rdb*"))
 
 
+@pytest.mark.parametrize("signal", [False, True], ids=["SAVE", "SIGTERM"])
+def test_a_save_in_the_foreground_ignores_the_rate_limit_of_checkpoints(node, signal):
+    begin_endless_save(node)
+    value = random.randbytes(16)
+    ok(node.command("SET", "last", value))
+    if signal:
+        ok(node.command("CONFIG", "SET", "shutdown-on-sigterm", "save"))
+        node.stop()
+    else:
+        ok(node.command("SAVE"))
+    assert value in (node.folder / "dump.rdb").read_bytes()
+
+
 @pytest.mark.parametrize("reason", ["encrypted", "memory"])
 def test_a_node_that_must_not_write_the_file_says_so(start_node, tmp_path, reason):
     keys = {KEY_FILE: write_keys(tmp_path / "keys", new_key())}
