@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "base/random.h"
+#include "base/runtime/runtime.h"
 #include "config/file.h"
 #include "ctl/member.h"
 #include "ctl/output.h"
@@ -286,6 +287,19 @@ Status AddLaterShards(const RaftAccessOptions& options, const RaftAccess& access
                                                          : Status();
 }
 
+// Like RetryWhileBusy, but tells the operator why it waits, once that takes longer than usual.
+Status RetryAloud(int64_t timeout_ms, FunctionRef<Status()> attempt) {
+  const runtime::Deadline silence = runtime::System().After(3s);
+  std::set<std::string> told;
+  return RetryWhileBusy(timeout_ms, [&] {
+    Status status = attempt();
+    if (status.code() == StatusCode::kBusy && silence.expired() &&
+        told.emplace(status.message()).second)
+      PrintNote(std::string(status.message()) + "; trying again");
+    return status;
+  });
+}
+
 // Bootstraps the cluster on the first `shard_size` addresses.
 Status CreateFirstShard(const RaftAccess& access, size_t shard_size, const CreateOptions& create,
                         int64_t timeout_ms) {
@@ -296,7 +310,7 @@ Status CreateFirstShard(const RaftAccess& access, size_t shard_size, const Creat
   }
   const std::span<const Address> addresses = access.addresses;
   bool delivered = false;
-  return RetryWhileBusy(timeout_ms, [&]() -> Status {
+  return RetryAloud(timeout_ms, [&]() -> Status {
     const std::vector<Surveyed> nodes =
         identity::Survey(*access.nodes, addresses.first(shard_size));
     const Surveyed* const member = FindClusterMember(nodes);

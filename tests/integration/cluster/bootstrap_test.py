@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from testing.cluster import Cluster, wait_state
-from testing.ctl import ctl, succeeded
+from testing.ctl import Background, ctl, succeeded
 from testing.resp import error_of, ok
 from testing.wait import wait_until
 
@@ -36,6 +36,17 @@ def test_durable_nodes_without_their_volumes_wait_for_the_command_that_they_log(
     assert "created cluster" in succeeded(ctl(*command.split()))
     cluster.wait_serving()
     assert cluster.voters() == {1, 2, 3}
+
+
+def test_create_says_what_it_waits_for(start_cluster, tmp_path):
+    cluster = start_cluster(DEFAULT | {"raft.secret": "s" * 32}, tls=False)
+    start_without_data(cluster)
+    for node in cluster.servers:
+        wait_state(node, "uninitialized", "run kiwi-ctl create")
+    addresses = [f"127.0.0.1:{node.raft_port}" for node in cluster.servers]
+    with Background(tmp_path, None, "create", "--timeout", 3600, *addresses) as create:
+        create.await_line("pass --secret-file")
+        assert create.process.poll() is None
 
 
 def test_a_cache_bootstraps_by_itself(start_cluster):
