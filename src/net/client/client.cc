@@ -14,6 +14,7 @@
 #include "base/clock.h"
 #include "base/numbers.h"
 #include "net/resp/reply_check.h"
+#include "net/resp/reply_writer.h"
 #include "net/tls/session.h"
 
 namespace kiwi::client {
@@ -87,12 +88,9 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out) 
   size_t size = 16;
   for (const std::string_view arg : args) size += arg.size() + 24;
   out->reserve(out->size() + size);
-  *out += "*" + std::to_string(args.size()) + "\r\n";
-  for (const std::string_view arg : args) {
-    *out += "$" + std::to_string(arg.size()) + "\r\n";
-    out->append(arg);
-    *out += "\r\n";
-  }
+  resp::ReplyWriter writer(out, /*resp_version=*/2);
+  writer.Array(args.size());
+  for (const std::string_view arg : args) writer.Bulk(arg);
 }
 
 Client::Client(redisContext* context, Address address, std::string tls_advice)

@@ -12,11 +12,12 @@ import pytest
 
 from testing import redis_diff
 from testing.cluster import wait_condition
-from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded
+from testing.ctl import RunningImport, ctl, ctl_command, refusal, succeeded, traced
 from testing.migration import as_importer, managed_url, stall_under_pause, unread_bytes
 from testing.ports import free_port
 from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
-from testing.resp import encode, info, pairs
+from testing.resp import encode, info, ok, pairs
+from testing.server import FAULTS
 from testing.suites import slow_except
 from testing.wait import wait_until
 
@@ -110,6 +111,18 @@ def test_a_file_is_imported(node, reference, client):
     assert client.command("GET", "own") == b"key"
     done = ctl("import", "--flush", "--yes", path, node=node)
     assert done.returncode == 0 and client.command("GET", "own") is None, done
+
+
+@pytest.mark.needs("ptrace")
+def test_small_keys_share_their_writes_to_the_socket(start_node, tmp_path):
+    node = start_node(FAULTS)
+    ok(node.command("FAULT.INJECT", "slow-disk", 100))  # Unanswered requests pile up.
+    keys = 5000
+    path, trace = tmp_path / "dump.rdb", tmp_path / "trace"
+    path.write_bytes(rdb_file(b"".join(b"\0\4%04d\1v" % key for key in range(keys))))
+    succeeded(traced(trace, ctl_command("import", path, node=node), "-e", "trace=sendto"))
+    assert node.command("DBSIZE") == keys
+    assert 0 < trace.read_text().count("sendto(") < keys / 20
 
 
 @pytest.mark.slow
