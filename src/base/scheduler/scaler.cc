@@ -78,8 +78,13 @@ void PoolScaler::Track(const PoolInput& in) {
       cooldown_until_ms_ = 0;  // The failure says nothing about the next growth.
     baseline_ = Window::From(in);
   }
-  for (Window* const window : {&baseline_, &trial_})
-    evaluating_&& in.pressure == Pressure::kLow ? window->Skip(previous_, in) : window->Add(in);
+  for (Window* const window : {&baseline_, &trial_}) {
+    if (evaluating_ && in.pressure == Pressure::kLow) {
+      window->Skip(previous_, in);
+    } else {
+      window->Add(in);
+    }
+  }
   previous_ = in;
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
   // The pool has not had to grow again soon after its last shrink, so reset the wait before the

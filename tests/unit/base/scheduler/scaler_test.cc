@@ -319,6 +319,24 @@ TEST(ScalerTrace, GrowsWhileEveryWorkerIsBlocked) {
   EXPECT_EQ(o.storage_threads, options.storage.max);
 }
 
+TEST(ScalerTrace, BlockedWorkersGrowInACooldownAtAnyInterval) {
+  for (const int64_t interval_ms : {25, 500}) {
+    Scaler scaler(TestScalerOptions());
+    Observation o = Calm();
+    o.response_us = 50'000;
+    for (; scaler.storage().totals().failed_growths == 0; o.now_ms += interval_ms) {
+      o.commands_done += 100;
+      o.storage_threads = scaler.Evaluate(o).storage_threads;
+    }
+    const int64_t cooldown_until_ms = scaler.storage().cooldown_until_ms();
+    for (o.storage_stalled_ms = 1000; o.storage_threads == 2; o.now_ms += interval_ms) {
+      ASSERT_LT(o.now_ms, cooldown_until_ms - 3000) << interval_ms;
+      o.commands_done += 100;
+      o.storage_threads = scaler.Evaluate(o).storage_threads;
+    }
+  }
+}
+
 TEST(ScalerTrace, RequiresGainInProportionToGrowth) {
   const auto threads_with_ceiling = [](double ceiling) {
     Simulation sim;
