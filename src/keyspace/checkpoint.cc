@@ -49,9 +49,12 @@ namespace kiwi::keyspace {
 // with the value that it had then. FLUSHDB and SWAPDB need no special care, because they replace or
 // exchange whole Database objects, and the writer keeps references to those that it began with.
 //
-// Large values are never copied under a lock. They are captured as a ValueImage, which the writer's
-// thread saves later. Of a stub, only the row is noted. Rows never change, and the checkpoint pins
-// them, so it copies them all at its end, in the order in which they lie on disk.
+// Large values are captured as a ValueImage, which the writer's thread saves later. Of a stub, only
+// the row is noted. Rows never change, and the checkpoint pins them, so it copies them all at its
+// end, in the order in which they lie on disk.
+//
+// The queue takes memory, and so do images, because a write copies the parts that a value shares
+// with its image. While memory is short, the applier therefore writes old values itself.
 
 class CheckpointWriter final : public ObjectSaver {
  public:
@@ -71,7 +74,8 @@ class CheckpointWriter final : public ObjectSaver {
 
   // See Checkpointer::FallsBehind.
   bool falls_behind() const {
-    return waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max / 4;
+    return waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max / 4 ||
+           short_of_memory_.load(std::memory_order_relaxed);
   }
   const StarvationGuard& starvation() const { return starvation_; }
   bool running() const override { return active_.load(std::memory_order_acquire); }
@@ -92,17 +96,23 @@ class CheckpointWriter final : public ObjectSaver {
     uint32_t database;
   };
 
+  // Call for each old value. Returns true if memory is short.
+  bool MeasureMemory(size_t old_value_bytes);
+  // Writes a large value to the file, without a copy. The caller holds its stripe.
+  void WriteAtOnce(uint32_t database, const Object& object) KIWI_EXCLUDES(write_mu_);
   // If the value is cold, or too large to be copied in one step, queues it in cold_ or large_ and
   // returns true.
   bool SaveLater(uint32_t database, const Object& object) KIWI_EXCLUDES(waiting_mu_);
   // Saves the leaf's unsaved objects into pages_ and values_.
   void SaveLeaf(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
   size_t walked_bytes() const { return pages_.size() + values_.size(); }
+  // Creates the file and writes its first blocks, unless that has happened. The applier may need
+  // the file before Run begins.
+  Status Open() KIWI_REQUIRES(write_mu_);
   Status Write();
   Status WriteStripe(uint32_t database, int stripe);
-  // Waits until the queue of old values holds at most queue_bytes_max. The caller holds a stripe
-  // lock.
-  void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
+  // Waits until the queue of old values holds at most `bytes_max`. The caller holds a stripe lock.
+  void ShrinkQueue(size_t bytes_max) KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
   Status WriteWalked() KIWI_EXCLUDES(write_mu_);
   // Writes the oldest element of portions_, if there is one. Both the thread in Run and the applier
@@ -128,6 +138,8 @@ class CheckpointWriter final : public ObjectSaver {
   std::atomic<uint64_t> pages_written_{0};
   std::atomic<uint64_t> bytes_written_{0};
   std::atomic<uint64_t> bytes_saved_{0};  // before compression
+  std::atomic<bool> short_of_memory_{false};
+  std::atomic<int64_t> unmeasured_room_bytes_{0};  // old values until the next measurement
   StarvationGuard starvation_;
 
   // The frozen state. Begin sets it with all stripes locked, and it is constant while the
@@ -150,7 +162,7 @@ class CheckpointWriter final : public ObjectSaver {
 
   Mutex write_mu_;  // lock order: before waiting_mu_
   std::unique_ptr<BlockWriter> out_ KIWI_GUARDED_BY(write_mu_);
-  Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error
+  Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error, which Run returns
 
   Mutex waiting_mu_;  // acquired while stripe locks are held
   ValueEncoder queue_encoder_ KIWI_GUARDED_BY(waiting_mu_);
@@ -171,6 +183,55 @@ constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as
 constexpr auto kPauseMax = std::chrono::milliseconds(20);
 constexpr auto kQueuePollInterval = std::chrono::microseconds(100);
 constexpr int64_t kLongWaitNs = 1'000'000'000;  // Warn if the applier waits this long.
+// Writes that add data stop at 90 % of the memory limit. Removals go on, and need old values too.
+constexpr uint64_t kShortOfMemoryPercent = 92;
+constexpr uint64_t kUnmeasuredBytesMin = 256 << 10;
+constexpr uint64_t kUnmeasuredBytesMax = 4 << 20;
+
+bool IsLarge(const Object& object) {
+  return !object.cold() && object.has_body() && object.body()->memory_bytes() > kSavedAtOnceBytes;
+}
+
+class CountingSink final : public ValueSink {
+ public:
+  void Append(std::string_view bytes) override { size_ += bytes.size(); }
+  size_t size() const { return size_; }
+
+ private:
+  size_t size_ = 0;
+};
+
+// Gathers the bytes of one large value into blocks.
+class BlockSink final : public ValueSink {
+ public:
+  using Write = std::function<void(std::string_view contents, bool continues)>;
+  explicit BlockSink(Write write) : write_(std::move(write)) {}
+
+  void Append(std::string_view bytes) override {
+    while (!bytes.empty()) {
+      const std::string_view part = bytes.substr(0, BlockWriter::kBlockBytes - contents_.size());
+      contents_.append(part);
+      bytes.remove_prefix(part.size());
+      if (contents_.size() == BlockWriter::kBlockBytes) Flush();
+    }
+  }
+  void Flush() {
+    if (!contents_.empty()) write_(contents_, std::exchange(continues_, true));
+    contents_.clear();
+  }
+
+ private:
+  const Write write_;
+  std::string contents_;
+  bool continues_ = false;
+};
+
+void WarnOfLongWait(int64_t begin_ns) {
+  if (const int64_t ns = SystemClock().MonotonicNs() - begin_ns; ns >= kLongWaitNs) {
+    KIWI_LOG(kWarn, "writes waited for the disk to take old values of a checkpoint ms={}",
+             ns / 1'000'000);
+  }
+}
 
 }  // namespace
 
@@ -235,6 +296,8 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   if (!running()) return;
   const auto place = places_.find(database_id);
   if (place == places_.end()) return;  // The database is newer than the checkpoint.
+  const bool short_of_memory = MeasureMemory(object.memory_bytes());
+  if (short_of_memory && IsLarge(object)) return WriteAtOnce(place->second, object);
   if (SaveLater(place->second, object)) return;
   {
     MutexLock lock(waiting_mu_);
@@ -246,30 +309,60 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
     queue_encoder_.Append(place->second, object, &portion);
     waiting_bytes_.fetch_add(portion.size() - before, std::memory_order_relaxed);
   }
-  if (waiting_bytes_.load(std::memory_order_relaxed) <= options_.queue_bytes_max) return;
-  const int64_t begin_ns = SystemClock().MonotonicNs();
-  ShrinkQueue();
-  if (const int64_t ns = SystemClock().MonotonicNs() - begin_ns; ns >= kLongWaitNs) {
-    KIWI_LOG(kWarn, "writes waited for the disk to take old values of a checkpoint ms={}",
-             ns / 1'000'000);
-  }
+  ShrinkQueue(short_of_memory ? options_.written_together_bytes : options_.queue_bytes_max);
 }
 
-// The applier waits here only until one portion has been written, not the whole queue. If possible,
-// it writes that portion itself, because the checkpoint thread may be blocked on a stripe lock that
-// the applier holds. The applier polls write_mu_ instead of blocking on it, because the checkpoint
-// thread could keep re-acquiring the mutex until the queue is empty.
-void CheckpointWriter::ShrinkQueue() {
-  while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
+// A measurement reads files, so it is repeated only once old values may have taken a quarter of the
+// room that the last one has found.
+bool CheckpointWriter::MeasureMemory(size_t old_value_bytes) {
+  const auto bytes = static_cast<int64_t>(old_value_bytes);
+  if (unmeasured_room_bytes_.fetch_sub(bytes, std::memory_order_relaxed) < bytes) {
+    const uint64_t room = options_.read_usage().BytesBelow(kShortOfMemoryPercent);
+    short_of_memory_.store(room == 0, std::memory_order_relaxed);
+    unmeasured_room_bytes_.store(static_cast<int64_t>(std::clamp<uint64_t>(
+                                     room / 4, kUnmeasuredBytesMin, kUnmeasuredBytesMax)),
+                                 std::memory_order_relaxed);
+  }
+  return short_of_memory_.load(std::memory_order_relaxed);
+}
+
+// The applier waits here until the excess has been written. If possible, it writes the portions
+// itself, because the checkpoint thread may be blocked on a stripe lock that the applier holds. The
+// applier polls write_mu_ instead of blocking on it, because the checkpoint thread could keep
+// re-acquiring the mutex until the queue is empty.
+void CheckpointWriter::ShrinkQueue(size_t bytes_max) {
+  if (waiting_bytes_.load(std::memory_order_relaxed) <= bytes_max) return;
+  const int64_t begin_ns = SystemClock().MonotonicNs();
+  while (waiting_bytes_.load(std::memory_order_relaxed) > bytes_max) {
     if (!write_mu_.TryLock()) {
       runtime::Pause(kQueuePollInterval);
       continue;
     }
-    const bool written = out_ != nullptr && WritePortion().ok();
+    (void)Open();
+    (void)WritePortion();  // After an error, this drops the portion.
     write_mu_.Unlock();
-    // Give up if Run has not opened the file yet, or if the write failed. Run reports that error.
-    if (!written) return;
   }
+  WarnOfLongWait(begin_ns);
+}
+
+void CheckpointWriter::WriteAtOnce(uint32_t database, const Object& object) {
+  const int64_t begin_ns = SystemClock().MonotonicNs();
+  CountingSink counter;
+  object.body()->Save(counter);
+  std::string head;
+  PutVarint(&head, database);
+  AppendObjectHead(object, &head);
+  PutVarint(&head, counter.size());
+
+  MutexLock lock(write_mu_);
+  if (!Open().ok()) return;
+  BlockSink sink([this](std::string_view contents, bool continues) KIWI_NO_THREAD_SAFETY_ANALYSIS {
+    if (Append(BlockKind::kValues, contents, continues).ok()) status_ = out_->SyncPart();
+  });
+  sink.AppendString(head);
+  object.body()->Save(sink);
+  sink.Flush();
+  WarnOfLongWait(begin_ns);
 }
 
 bool CheckpointWriter::SaveLater(uint32_t database, const Object& object) {
@@ -278,9 +371,8 @@ bool CheckpointWriter::SaveLater(uint32_t database, const Object& object) {
     cold_.push_back({.row = object.stub().row, .database = database});
     return true;
   }
-  Body* const body = object.body();
-  if (body == nullptr || body->memory_bytes() <= kSavedAtOnceBytes) return false;
-  LargeValue large{.head = {}, .image = body->Capture(keyspace_)};
+  if (!IsLarge(object)) return false;
+  LargeValue large{.head = {}, .image = object.body()->Capture(keyspace_)};
   PutVarint(&large.head, database);
   AppendObjectHead(object, &large.head);
   MutexLock lock(waiting_mu_);
@@ -326,6 +418,7 @@ Status CheckpointWriter::End(const Status& status) {
   {
     MutexLock lock(write_mu_);
     out_.reset();
+    status_ = {};
   }
   Forget();
   // Remove the unfinished file at once, because a full disk may have caused the failure.
@@ -333,25 +426,27 @@ Status CheckpointWriter::End(const Status& status) {
   return status;
 }
 
-Status CheckpointWriter::Write() {
+Status CheckpointWriter::Open() {
+  if (out_ != nullptr || !status_.ok()) return status_;
   pages_written_ = 0;
   bytes_written_ = 0;
   bytes_saved_ = 0;
+  Result<std::unique_ptr<storage::FileWriter>> file = files_.Create(kUnfinishedName);
+  if (!file.ok()) return status_ = file.status();
+  out_ = std::make_unique<BlockWriter>(*std::move(file), meta_.id);
+  KIWI_RETURN_IF_ERROR(Append(BlockKind::kMeta, EncodeMeta(meta_)));
+  KIWI_RETURN_IF_ERROR(Append(BlockKind::kChanges, recent_changes_.Encode()));
+  if (!cells_.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kCells, cells_));
+  if (!metadata_.empty()) {
+    KIWI_RETURN_IF_ERROR(Append(BlockKind::kMetadata, Metadata::Encode(metadata_)));
+  }
+  return scripts_.empty() ? Status() : Append(BlockKind::kScripts, ScriptStore::Encode(scripts_));
+}
+
+Status CheckpointWriter::Write() {
   {
     MutexLock lock(write_mu_);
-    status_ = {};
-    KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::FileWriter> file,
-                          files_.Create(kUnfinishedName));
-    out_ = std::make_unique<BlockWriter>(std::move(file), meta_.id);
-    KIWI_RETURN_IF_ERROR(Append(BlockKind::kMeta, EncodeMeta(meta_)));
-    KIWI_RETURN_IF_ERROR(Append(BlockKind::kChanges, recent_changes_.Encode()));
-    if (!cells_.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kCells, cells_));
-    if (!metadata_.empty()) {
-      KIWI_RETURN_IF_ERROR(Append(BlockKind::kMetadata, Metadata::Encode(metadata_)));
-    }
-    if (!scripts_.empty()) {
-      KIWI_RETURN_IF_ERROR(Append(BlockKind::kScripts, ScriptStore::Encode(scripts_)));
-    }
+    KIWI_RETURN_IF_ERROR(Open());
   }
   KIWI_RETURN_IF_ERROR(WriteLargeValues());  // writes the uploads that Begin queued
   for (uint32_t database = 0; database < databases_.size(); ++database) {
@@ -409,7 +504,8 @@ Status CheckpointWriter::CheckCancelled() const {
 }
 
 Status CheckpointWriter::Append(BlockKind kind, std::string_view contents, bool continues) {
-  if (status_.ok()) status_ = out_->Append(kind, contents, continues);
+  if (!status_.ok()) return status_;
+  status_ = out_->Append(kind, contents, continues);
   bytes_written_.store(out_->bytes(), std::memory_order_relaxed);
   bytes_saved_.fetch_add(contents.size(), std::memory_order_relaxed);
   return status_;
@@ -437,31 +533,6 @@ Status CheckpointWriter::WritePortion() {
   KIWI_RETURN_IF_ERROR(Append(BlockKind::kValues, portion));
   return status_ = out_->SyncPart();
 }
-
-namespace {
-
-// Gathers the bytes of one large value into blocks.
-class BlockSink final : public ValueSink {
- public:
-  using Write = std::function<void(std::string_view contents, bool continues)>;
-  explicit BlockSink(Write write) : write_(std::move(write)) {}
-
-  void Append(std::string_view bytes) override {
-    contents_.append(bytes);
-    if (contents_.size() >= BlockWriter::kBlockBytes) Flush();
-  }
-  void Flush() {
-    if (!contents_.empty()) write_(contents_, std::exchange(continues_, true));
-    contents_.clear();
-  }
-
- private:
-  const Write write_;
-  std::string contents_;
-  bool continues_ = false;
-};
-
-}  // namespace
 
 Status CheckpointWriter::WriteLargeValues() {
   for (;;) {
@@ -534,6 +605,8 @@ Status CheckpointWriter::KeepPace() {
 
 void CheckpointWriter::Forget() {
   pace_ = nullptr;
+  short_of_memory_ = false;
+  unmeasured_room_bytes_ = 0;
   std::string().swap(pages_);
   std::string().swap(values_);
   databases_.clear();

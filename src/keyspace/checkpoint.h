@@ -10,6 +10,7 @@
 #include <string>
 
 #include "base/function_ref.h"
+#include "base/memory_usage.h"
 #include "base/status.h"
 #include "keyspace/keyspace.h"
 #include "storage/fs/files.h"
@@ -27,6 +28,9 @@ struct CheckpointOptions {
   // has not saved yet, it copies the value to this queue. Above the limit, the applier itself
   // writes queued values to the file.
   size_t queue_bytes_max = 64 << 20;
+  // While this shows that memory is short, the queue holds only one write, and the applier also
+  // writes large values itself.
+  memory::Usage (*read_usage)() = memory::ReadUsage;
 };
 
 // A callback that throttles a checkpoint. It is called after each portion of data with the number
@@ -66,9 +70,9 @@ class Checkpointer {
   // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.
   void Cancel();
 
-  // Returns true if the queue of old values exceeds a quarter of queue_bytes_max, so that applying
-  // a write may soon wait for the disk. A thread that must not block should then let another thread
-  // apply. Cheap. Must not run concurrently with TakeOver.
+  // Returns true if the queue of old values exceeds a quarter of queue_bytes_max or memory is
+  // short, so that applying a write may soon wait for the disk. A thread that must not block should
+  // then let another thread apply. Cheap. Must not run concurrently with TakeOver.
   bool FallsBehind() const;
   // Sleeps if the running checkpoint is starving for stripe locks (see StarvationGuard). Call this
   // between writes, with no stripe held. Must not run concurrently with TakeOver.

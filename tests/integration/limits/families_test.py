@@ -5,6 +5,7 @@ A node may refuse a form or disconnect its client. Run with -s to see the time a
 import collections
 import concurrent.futures
 import contextlib
+import json
 import re
 import selectors
 import threading
@@ -293,7 +294,7 @@ def write_to_each(node, mode, command, keys, value):
     elif mode == "in MULTI":
         calls = [call("MULTI"), *calls, call("EXEC")]
     count = CLIENTS if mode == MODES[-1] else 1
-    send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
+    return send_all(node, [[b"".join(calls[i::count])] for i in range(count)], False)
 
 
 @pytest.mark.suite("stress")
@@ -366,8 +367,41 @@ def test_writes_wait_for_defragmentation_ever_more_rarely(mode, free_megabytes, 
     script = "for i = ARGV[1], ARGV[1] + 499 do redis.call('RPUSH', 'k' .. i, unpack(ARGV, 2)) end"
     with contained_node() as node, node.client() as client:
         insist(node, [call("EVAL", script, 0, i, *["x" * 49] * 41) for i in range(0, 60_000, 500)])
+        ok(client.command("RAFT.CHECKPOINT"))  # One that began later would take a part of that room.
         fill(node, client, free_megabytes, chance)
         write_to_each(node, mode, "LPOP", [f"k{i}" for i in range(0, 60_000, 2)], 1)
         walks = re.findall(r"waited for defragmentation.*before=(\d+) wasted_bytes=(\d+)", node.log.read_text())
         gains = [int(before) - int(after) for before, after in walks]
         assert gains and sum(gain < LIMIT_BYTES / 32 for gain in gains) <= 2
+
+
+@pytest.mark.suite("stress")
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("mode", ["in a script", "pipelined"])
+@pytest.mark.parametrize("create, keys, write", [
+    pytest.param(("RPUSH", *["x" * 49] * 41), 60_000, ("LPOP", 1), id="small lists"),
+    pytest.param(("HSET", *(f"{i // 2:049}" for i in range(800))), 2500, ("HDEL", "0" * 49), id="hashes of 40 KB"),
+    pytest.param(("JSON.SET", "$", json.dumps({f"a{i}": "x" * 100 for i in range(20_000)})), 50, ("JSON.DEL", "$.a0"),
+                 id="documents of 2 MB")])
+def test_a_checkpoint_keeps_few_old_values_in_memory(create, keys, write, mode, chance):
+    """The checkpoint needs the old values of the written keys, which fill a quarter of the container."""
+    names = [f"k{i}" for i in range(keys)]
+    with contained_node() as node, node.client() as client:
+        ok(client.command(create[0], "model", *create[1:]))
+        for first in range(0, keys, 200):
+            assert set(client.pipeline([("COPY", "model", name) for name in names[first:first + 200]])) == {1}
+        ok(client.command("RAFT.CHECKPOINT"))
+        fill(node, client, 8, chance)
+        ok(client.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", "16mb"))
+        ok(client.command("BGREWRITEAOF"))
+        wait_until("the checkpoint runs", lambda: node.status()["checkpoint_running"] == "yes")
+        reply = write_to_each(node, mode, write[0], names[::2], write[1])
+        assert not reply.startswith(b"-")
+        written, untouched, model = client.command("DEBUG", "DIGEST-VALUE", names[0], names[1], "model")
+        assert written != untouched == model
+        ok(client.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 0))
+        wait_until("the checkpoint ends", lambda: node.status()["checkpoint_running"] == "no")
+        assert node.status()["checkpoint_ok"] == "yes"
+        digest = client.command("DEBUG", "DIGEST")
+        node.kill()
+        assert node.start().command("DEBUG", "DIGEST") == digest

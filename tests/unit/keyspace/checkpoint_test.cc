@@ -249,6 +249,37 @@ TEST_P(CheckpointProperty, FailedRunKeepsPreviousCheckpoint) {
   EXPECT_GT(failures, 5);
 }
 
+memory::Usage FullContainer() { return {.limit_bytes = 1 << 30, .unreclaimable_bytes = 1 << 30}; }
+
+TEST_P(CheckpointProperty, TheApplierWritesOldValuesWhileMemoryIsShort) {
+  Workload workload(GetParam());
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, {.read_usage = FullContainer});
+  workload.Steps(keyspace, 500);
+  for (const bool abandons : {false, true, false}) {
+    Db db(keyspace, 0, {.now_ms = 10, .log_index = workload.log_index()});
+    StringSet(db, "large", std::string(100'000, 'v'), kNoExpiry);
+    const std::string at_begin = Picture(keyspace);
+    Begin(keyspace, checkpointer, workload.log_index());
+    db.Delete("large");
+    ASSERT_TRUE(files.Open("checkpoint.new").ok());
+    workload.Steps(keyspace, 50);
+    if (abandons) {
+      checkpointer.Abandon();
+      EXPECT_FALSE(files.Open("checkpoint.new").ok());
+      continue;
+    }
+    int steps = 200;
+    const auto pace = [&](uint64_t) -> int64_t {
+      if (steps-- > 0) workload.Step(keyspace);
+      return 0;
+    };
+    ASSERT_TRUE(checkpointer.Run(pace).ok());
+    ASSERT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
+  }
+}
+
 INSTANTIATE_TEST_SUITE_P(Seeds, CheckpointProperty, ::testing::Range<uint64_t>(1, 5));
 
 // The applier overflows the queue between Begin and Run.
@@ -285,6 +316,54 @@ TEST(Checkpoint, AWriteSavesOnlyTheValueThatItReplaces) {
   set(3, 4);
   EXPECT_TRUE(checkpointer.FallsBehind());
   ASSERT_TRUE(checkpointer.Run().ok());
+}
+
+TEST(Checkpoint, FewOldValuesWaitWhileMemoryIsShort) {
+  constexpr size_t kAllBytes = 2'000'000;
+  for (const size_t value_bytes : {1000, 200'000}) {
+    TestFiles files;
+    Keyspace keyspace(kOptions);
+    Checkpointer checkpointer(&keyspace, &files, {.read_usage = FullContainer});
+    Db db(keyspace, 0, {.now_ms = 10, .log_index = 1});
+    Workload workload(1);
+    const auto overwrite_all = [&] {
+      for (size_t i = 0; i < kAllBytes / value_bytes; ++i) {
+        std::string value(value_bytes, '\0');  // Random bytes keep their size in the file.
+        for (char& byte : value) byte = static_cast<char>(workload.random().Below(256));
+        StringSet(db, std::to_string(i), value, kNoExpiry);
+      }
+    };
+    overwrite_all();
+    const std::string at_begin = Picture(keyspace);
+    Begin(keyspace, checkpointer, 1);
+    overwrite_all();
+    EXPECT_TRUE(checkpointer.FallsBehind());
+    EXPECT_GT(checkpointer.progress().bytes_written, kAllBytes / 4 * 3) << value_bytes;
+    ASSERT_TRUE(checkpointer.Run().ok());
+    EXPECT_FALSE(checkpointer.FallsBehind());
+    EXPECT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
+  }
+}
+
+TEST(Checkpoint, DropsOldValuesAfterTheApplierHasFailedToWrite) {
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, {.queue_bytes_max = 1000});
+  Db db(keyspace, 0, {.now_ms = 10, .log_index = 1});
+  const auto overwrite_all = [&] {
+    for (int i = 0; i < 100; ++i)
+      StringSet(db, std::to_string(i), std::string(2000, 'v'), kNoExpiry);
+  };
+  overwrite_all();
+  Begin(keyspace, checkpointer, 1);
+  files.writes_left = 0;
+  overwrite_all();
+  EXPECT_FALSE(checkpointer.FallsBehind()) << "the queue is empty";
+  files.writes_left = 1 << 30;
+  EXPECT_EQ(checkpointer.Run().code(), StatusCode::kNoSpace);
+  Begin(keyspace, checkpointer, 2);
+  ASSERT_TRUE(checkpointer.Run().ok());
+  EXPECT_EQ(Picture(*LoadFrom(files).keyspace), Picture(keyspace));
 }
 
 TEST(Checkpoint, KeepsHashesWhoseFieldsExpireMeanwhile) {
