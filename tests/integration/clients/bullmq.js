@@ -25,7 +25,7 @@ class Jobs {
     await this.make(Worker, ['jobs', (job) => this.process(job)], { ...WORKER, concurrency: 8 });
     this.rankedQueue = await this.make(Queue, ['ranked']);
     this.rankedEvents = await this.make(QueueEvents, ['ranked']);
-    await this.make(Worker, ['ranked', async (job) => this.ranked.push(job.opts.priority)], WORKER);
+    await this.make(Worker, ['ranked', async (job) => this.ranked.push(job)], WORKER);
   }
 
   async make(Class, args, options) {
@@ -93,7 +93,9 @@ class Jobs {
     }
     await context.persist(() => rankedQueue.resume());
     await Promise.all(jobs.map((job) => job.waitUntilFinished(this.rankedEvents, JOB_MS)));
-    const order = this.ranked.join();
+    // An earlier step may have failed, and left its jobs waiting.
+    const own = this.ranked.filter((job) => job.id.startsWith(`ranked-${n}-`));
+    const order = own.map((job) => job.opts.priority).join();
     if (order !== '1,2,3' && errors === context.log.total()) context.fault(`priorities ran as ${order}`);
     context.did('prioritized');
   }
