@@ -73,7 +73,7 @@ class Demo:
             say("Now the job also imports rows in pipelines, which compete with the application for the event loops "
                 "and the log.")
             job.start("hset")
-            wait_until("the job steps back", lambda: node.has_stepped_back("batch"))
+            job.run_until("the job steps back", lambda: node.has_stepped_back("batch"))
             say("Kiwi has noticed that the job takes far more than its share, and now serves the application first.")
             node.cli("info userstats")
             self.measure_beside(job, "job sorts and imports")
@@ -81,7 +81,7 @@ class Demo:
             step("4. The job is marked Low")
             say("One rule puts the job behind every other user for good. Neither program is changed or restarted.")
             node.cli("acl setuser batch priority=low")
-            wait_until("the job runs as Low", lambda: node.runtime()["requests_low"] > 0)
+            job.run_until("the job runs as Low", lambda: node.runtime()["requests_low"] > 0)
             # The status page's percentiles cover ten seconds, so they need longer to show the change.
             self.measure_beside(job, "the same job, Low", periods=2)
         say("The job ends, and the pools give back the threads that have become idle.")

@@ -1,7 +1,8 @@
 """The demo's batch job, which redis-benchmark plays."""
 import contextlib
+from collections.abc import Callable
 
-from shell import Background, wait_until
+from shell import Background, Failure, say, wait_until
 
 # The arguments of redis-benchmark for each part of the job, by the command that the part sends.
 PARTS = {"sort": "-c 100 sort sales limit 0 1",
@@ -22,13 +23,30 @@ class Job(contextlib.ExitStack):
 
     def start(self, name):
         """Starts one of PARTS, and waits until it makes progress."""
-        command = f"redis-benchmark -p {self._node.port} --user batch -a secret -q -n 1000000000 {PARTS[name]}"
-        self._parts[name] = self.enter_context(Background(command, self._folder / f"{name}.log"))
+        self._launch(name)
         wait_until("the job makes progress", lambda: self.progress()[name])
 
+    def run_until(self, what: str, condition: Callable[[], bool]) -> None:
+        """Like wait_until, but keeps the job running meanwhile."""
+        wait_until(what, lambda: self.progress() and condition())
+
     def progress(self):
-        """Returns how many commands of each started part the node has run. Raises Failure if a part has exited."""
-        for part in self._parts.values():
-            part.check_running()
+        """Returns how many commands of each started part the node has run. Raises Failure if a part has failed."""
+        self._retry_refused_parts()
         stats = self._node.client.info("commandstats")
         return {name: stats.get(f"cmdstat_{name}", {}).get("calls", 0) for name in self._parts}
+
+    def _launch(self, name: str) -> None:
+        command = f"redis-benchmark -p {self._node.port} --user batch -a secret -q -n 1000000000 {PARTS[name]}"
+        self._parts[name] = self.enter_context(Background(command, self._folder / f"{name}.log"))
+
+    def _retry_refused_parts(self) -> None:
+        """On a slow machine, the flood opens a circuit breaker, and redis-benchmark exits at the first error."""
+        for name, part in self._parts.items():
+            try:
+                part.check_running()
+            except Failure as failure:
+                if "TRYAGAIN" not in str(failure):
+                    raise
+                say("The job's requests have waited so long that a circuit breaker has refused one. It tries again.")
+                self._launch(name)

@@ -1,7 +1,9 @@
 """Runs short forms of `make demo`. Its figures depend on the machine, so the tests check the order of events."""
 import contextlib
+import os
 import pathlib
 import re
+import runpy
 
 import pytest
 
@@ -9,7 +11,7 @@ from testing import paths
 from testing.demo import Demo
 from testing.documents import section
 from testing.ports import free_ctl_ports
-from testing.resp import Client
+from testing.resp import Client, ok
 from testing.wait import wait_until
 
 GUIDE = section(paths.ROOT / "docs" / "guides" / "start.md", "Watch the demo")
@@ -78,6 +80,21 @@ def test_the_demo_fails_if_an_acknowledged_write_is_missing(tmp_path, backend, d
     assert 0 < int(lacking) <= len(orders)
     assert processes_in(demo.cwd) == []
     assert len(list(demo.cwd.glob("kiwi-demo-*/node?.log"))) == 3, "the logs of a failure remain"
+
+
+def test_the_job_tries_again_after_a_breaker_has_refused_it(start_node, tmp_path, monkeypatch, capsys):
+    folder = paths.ROOT / "examples" / "demo"
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setenv("PATH", str(paths.reference("redis-cli").parent), prepend=os.pathsep)
+    demo = runpy.run_path(folder / "cluster.py") | runpy.run_path(folder / "job.py")
+    node = start_node({"runtime.breaker.min-failures": 1, "runtime.breaker.failure-percent": 1})
+    with demo["Job"](demo["Node"](1, node.port), tmp_path) as job:
+        job.start("sort")
+        ok(node.command("CONFIG", "SET", "runtime.breaker.timeout-normal-ms", 1))
+        job.run_until("the job is refused", lambda: "It tries again" in capsys.readouterr().out)
+        ok(node.command("CONFIG", "SET", "runtime.breaker.enabled", "no"))
+        before = job.progress()["sort"]
+        job.run_until("more SORTs have run than could have waited", lambda: job.progress()["sort"] > before + 200)
 
 
 @pytest.mark.parametrize("moment", ["cluster create", "sort sales", pytest.param("has opened", marks=pytest.mark.slow)])
