@@ -106,7 +106,8 @@ def test_the_memory_backend_has_nothing_to_replay(start_node):
 
 
 def test_a_backlog_of_scripts_does_not_starve_a_checkpoint(start_node):
-    node = start_node({"raft.fsync": "no", "storage.checkpoint-bytes-per-second": 0})
+    # On a busy machine, one script can outlast the default threshold.
+    node = start_node({"raft.fsync": "no", "storage.checkpoint-bytes-per-second": 0, "busy-reply-threshold": 0})
     ok(node.command("DEBUG", "POPULATE", 300_000))
     for start in range(0, 100_000, 10_000):
         node.command("HSET", "large", *(word for i in range(start, start + 10_000) for word in (i, i)))
