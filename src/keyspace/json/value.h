@@ -60,10 +60,12 @@ class Value {
   bool is_container() const { return kind() >= Kind::kArray; }
 
   const char* begin() const { return at_; }
-  const char* end() const { return payload().data() + payload().size(); }
+  // Every walk takes its steps with end and payload. In a unity build, GCC's budget for inlining
+  // runs out before it reaches them.
+  [[gnu::always_inline]] const char* end() const { return payload().data() + payload().size(); }
   std::string_view packed() const { return {at_, end()}; }
   // Returns the text of a string, or the packed content of a container.
-  std::string_view payload() const {
+  [[gnu::always_inline]] std::string_view payload() const {
     if (header() >= kShortString) return {at_ + 1, size_t{header()} - kShortString};
     if (!has_length()) return {at_ + 1, size_t{header()} & kLengthFollows};
     uint32_t size = 0;
@@ -97,8 +99,8 @@ class Value {
 
 struct Member {
   explicit Member(const char* packed) : name(packed) {}
-  Value value() const { return Value(name.end()); }
-  const char* end() const { return value().end(); }
+  [[gnu::always_inline]] Value value() const { return Value(name.end()); }
+  [[gnu::always_inline]] const char* end() const { return value().end(); }
   std::string_view packed() const { return {name.begin(), end()}; }
 
   Value name;
@@ -110,7 +112,7 @@ class Children {
  public:
   struct Iterator {
     Item operator*() const { return Item(at); }
-    void operator++() { at = Item(at).end(); }
+    [[gnu::always_inline]] void operator++() { at = Item(at).end(); }
     bool operator==(const Iterator&) const = default;
 
     const char* at;
