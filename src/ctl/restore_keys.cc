@@ -381,8 +381,11 @@ int StartClone(const RestoreFlags& flags, const Globals& globals) {
 
 int RunRestore(RestoreFlags flags, const Globals& globals) {
   if (!flags.dir.empty()) return StartClone(flags, globals);
-  if (flags.patterns.empty())
-    return Fail("give --match to restore keys, or a new directory to start a clone");
+  if (flags.patterns.empty()) {
+    return Fail(
+        "give --match to restore keys, or a new directory to start a clone; to replace all of a "
+        "cluster's keys, run kiwi-ctl recover --from");
+  }
   return WithKeys(flags.key_source, [&](const MasterKeys& keys) {
     flags.keys = keys;
     flags.yes = globals.yes;

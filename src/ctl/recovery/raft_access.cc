@@ -65,7 +65,7 @@ class RaftPortNodes final : public identity::Nodes, raft::TransportHandler {
     }
     timeout_ms_ = options.cluster.timeout_ms;
     if (transport.secrets.empty()) advice_ = "; if the node has a raft.secret, pass --secret-file";
-    if (options.tls.cert.empty()) advice_ += "; with tls-cluster, pass a node's certificate";
+    advice_ += "; with tls-cluster, pass a node's certificate and key with --cert and --key";
     if (!options.tls.cert.empty() && !options.plain) {
       tls::ContextOptions context = ContextOptionsOf(options.tls);
       context.server = context.client;

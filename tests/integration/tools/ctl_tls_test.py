@@ -27,6 +27,10 @@ def test_a_local_cluster_creates_certificates_and_every_command_uses_them(tmp_pa
                 '"role": ?"leader"', run(port, "status", "--json").stdout.partition('"members"')[0]))
         for command in (["trace", "t1"], ["backup", tmp_path / "backup"], ["checkpoint"]):
             succeeded(run(cluster.ports[1], *command))
+        # A user who wants the whole backup back is led to the command, and then to the certificate that it needs.
+        assert "run kiwi-ctl recover --from" in run(cluster.ports[1], "restore", tmp_path / "backup").stderr
+        refused = run(cluster.ports[1], "recover", "--from", tmp_path / "backup", "--yes")
+        assert refused.returncode == 1 and "pass a node's certificate" in refused.stderr, refused
 
 
 @pytest.mark.parametrize("flags, error", [
