@@ -148,11 +148,11 @@ class Demo:
                               f"{missing[0]}")
             say(f"Node {node.id} has all {total:,} acknowledged writes.")
 
-    def measure(self, title, start=None, periods=1):
+    def measure(self, title, start=None, periods=1, sleep=time.sleep):
         """Lets the application run for some periods. Shows and returns its figures since `start`, by default now."""
         start = start or time.monotonic()
         say(f"Measuring for {periods * self.seconds:g} s ...")
-        time.sleep(periods * self.seconds)
+        sleep(periods * self.seconds)
         figures = Figures(title, self.application.requests, start, time.monotonic())
         self.rows.append(figures.row())
         show(f"{HEADER}\n{figures.row()}")
@@ -160,7 +160,7 @@ class Demo:
 
     def measure_beside(self, job, title, periods=1):
         before, start = job.progress(), time.monotonic()
-        self.measure(title, periods=periods)
+        self.measure(title, periods=periods, sleep=job.run_for)
         after, seconds = job.progress(), time.monotonic() - start
         rates = (f"{(after[name] - before[name]) / seconds:,.0f} {name.upper()}s" for name in after)
         say(f"The job ran {' and '.join(rates)} a second.")

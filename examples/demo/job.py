@@ -1,5 +1,6 @@
 """The demo's batch job, which redis-benchmark plays."""
 import contextlib
+import time
 from collections.abc import Callable
 
 from shell import Background, Failure, say, wait_until
@@ -8,6 +9,7 @@ from shell import Background, Failure, say, wait_until
 PARTS = {"sort": "-c 100 sort sales limit 0 1",
          "hset": "-c 100 -P 100 -r 100000 hset row:__rand_int__ price 4"}
 SALES = 50_000  # The length of the list that the job sorts.
+RETRY_SECONDS = 2  # A breaker closes after a second without requests.
 
 
 class Job(contextlib.ExitStack):
@@ -30,6 +32,13 @@ class Job(contextlib.ExitStack):
         """Like wait_until, but keeps the job running meanwhile."""
         wait_until(what, lambda: self.progress() and condition())
 
+    def run_for(self, seconds: float) -> None:
+        """Like time.sleep, but keeps the job running meanwhile."""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            self._retry_refused_parts()
+            time.sleep(0.05)
+
     def progress(self):
         """Returns how many commands of each started part the node has run. Raises Failure if a part has failed."""
         self._retry_refused_parts()
@@ -48,5 +57,7 @@ class Job(contextlib.ExitStack):
             except Failure as failure:
                 if "TRYAGAIN" not in str(failure):
                     raise
-                say("The job's requests have waited so long that a circuit breaker has refused one. It tries again.")
+                say("A circuit breaker has refused the job, whose requests waited too long. It tries again in "
+                    f"{RETRY_SECONDS} s, and the application has less competition meanwhile.")
+                time.sleep(RETRY_SECONDS)
                 self._launch(name)

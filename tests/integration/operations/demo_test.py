@@ -91,8 +91,9 @@ def test_the_job_tries_again_after_a_breaker_has_refused_it(start_node, tmp_path
     with demo["Job"](demo["Node"](1, node.port), tmp_path) as job:
         job.start("sort")
         ok(node.command("CONFIG", "SET", "runtime.breaker.timeout-normal-ms", 1))
-        job.run_until("the job is refused", lambda: "It tries again" in capsys.readouterr().out)
+        wait_until("the job is refused", lambda: job.run_for(0.1) or "A circuit breaker" in capsys.readouterr().out)
         ok(node.command("CONFIG", "SET", "runtime.breaker.enabled", "no"))
+        ok(node.command("LTRIM", "sales", 0, 9))
         before = job.progress()["sort"]
         job.run_until("more SORTs have run than could have waited", lambda: job.progress()["sort"] > before + 200)
 
