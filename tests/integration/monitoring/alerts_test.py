@@ -98,7 +98,10 @@ def memory_full(cluster):
 
 @contextlib.contextmanager
 def requests_time_out(cluster):
-    """Twelve clients of low priority write to a disk that is slower than their time-out."""
+    """Twelve clients of low priority write to disks that are slower than their time-out.
+
+    All disks are slow, because the leader would otherwise hand over to a node with a fast one.
+    """
     leader, stopping = cluster.leader(), threading.Event()
 
     def write():
@@ -109,7 +112,7 @@ def requests_time_out(cluster):
                     time.sleep(0.1)
 
     threads = [threading.Thread(target=write, daemon=True) for _ in range(12)]
-    with injected([leader], "slow-disk", 1500):
+    with injected(cluster.servers, "slow-disk", 1500):
         for thread in threads:
             thread.start()
         try:
