@@ -81,6 +81,21 @@ def flood(nodes, user, commands=None, key="job", connections=CONNECTIONS):
         yield
 
 
+@contextlib.contextmanager
+def flood_of_reads(node, user, connections=8):
+    """Saturates an event loop with GETs. Python is too slow for that if it encodes and parses each of them."""
+    requests, replies = encode("GET", "missing") * 1000, b"$-1\r\n" * 1000
+    clients = [login(node, user) for _ in range(connections)]
+    readers = [client.sock.makefile("rb") for client in clients]
+
+    def step(i):
+        clients[i].send(requests)
+        assert readers[i].read(len(replies)) == replies
+
+    with in_threads(connections, step):
+        yield
+
+
 def calls_passed(client, key="job"):
     """Returns how many calls of the flood are usually applied between two writes of `client`."""
     counts = [client.command("INCRBY", key, 0) for _ in range(10)]
@@ -328,7 +343,7 @@ def test_a_flood_stays_back_while_a_lighter_user_waits(start_node):
     node = start_node({"runtime.storage-threads-max": 1})
     add_users(node, "job", "shop")
     shop = login(node, "shop")
-    with flood([node], "job", [("GET", "job")] * 1000, connections=8), busy_worker(node) as operator:
+    with flood_of_reads(node, "job"), busy_worker(node) as operator:
         def flood_is_heavy():
             return "heavy=1" in str(info(operator, "userstats"))
 
