@@ -79,7 +79,7 @@ class Demo:
             self.measure_beside(job, "job sorts and imports")
 
             step("4. The job is marked Low")
-            say("One rule puts the job behind every other user for good. Neither program is changed or restarted.")
+            say("One rule puts the job behind every other user for good. Neither program needs a change or a restart.")
             node.cli("acl setuser batch priority=low")
             job.run_until("the job runs as Low", lambda: node.runtime()["requests_low"] > 0)
             # The status page's percentiles cover ten seconds, so they need longer to show the change.
