@@ -6,7 +6,7 @@ import pytest
 from testing.cluster import STEADY
 from testing.exposition import scrape, value
 from testing.ports import free_port
-from testing.resp import error_of, ok
+from testing.resp import encode, error_of, ok
 from testing.server import ConfiguredServer
 from testing.upgrades import BASE_LEVEL, HOLD
 from testing.wait import wait_until
@@ -123,3 +123,16 @@ def test_the_rule_waits_for_its_feature_level(tmp_path):
     node.stop()
     del node.args[HOLD]
     assert priority_of_batch(node.start()) == b"low"
+
+
+def test_a_low_user_can_kill_its_own_runaway_script(start_node):
+    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1})
+    ok(node.command("ACL", "SETUSER", *BATCH, "priority=low"))
+    runaway, other = node.client(), node.client()
+    for client in (runaway, other):
+        ok(client.command(*AUTH))
+    runaway.send(encode("EVAL", "while true do end", 0))
+    wait_until("the node is busy", lambda: other.command("PING").startswith("BUSY"))
+    assert error_of(other.command("SORT", "list")).startswith("BUSY")
+    ok(other.command("SCRIPT", "KILL"))
+    assert "killed" in error_of(runaway.read())
