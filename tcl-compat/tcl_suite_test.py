@@ -18,7 +18,7 @@ from testing.load_balancer import LoadBalancer
 from testing.ports import free_port
 from testing.server import FATAL_REPORT, PROCESS_SECONDS, Reference, Server
 
-# Ends a unit that hangs. On a busy machine, unit/hyperloglog on three nodes and a cold unit/maxmemory take minutes.
+# The time after which a unit counts as hung. On a busy machine, unit/hyperloglog and unit/maxmemory take minutes.
 UNIT_SECONDS = 900
 # Each suite has a source tree, with its programs in src/, and options that choose its tests.
 SUITES = {

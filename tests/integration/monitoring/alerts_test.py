@@ -98,7 +98,7 @@ def memory_full(cluster):
 
 @contextlib.contextmanager
 def requests_time_out(cluster):
-    """Twelve clients of low priority write to disks that are slower than their time-out.
+    """Twelve clients of low priority write to disks that are slower than the time-out of that priority.
 
     All disks are slow, because the leader would otherwise hand over to a node with a fast one.
     """

@@ -83,7 +83,7 @@ def flood(nodes, user, commands=None, key="job", connections=CONNECTIONS):
 
 @contextlib.contextmanager
 def flood_of_reads(node, user, connections=8):
-    """Saturates an event loop with GETs. Python is too slow for that if it encodes and parses each of them."""
+    """Saturates an event loop with GETs. Python would be too slow if it encoded each command and parsed each reply."""
     requests, replies = encode("GET", "missing") * 1000, b"$-1\r\n" * 1000
     clients = [login(node, user) for _ in range(connections)]
     readers = [client.sock.makefile("rb") for client in clients]

@@ -126,13 +126,17 @@ def test_the_rule_waits_for_its_feature_level(tmp_path):
 
 
 def test_a_low_user_can_kill_its_own_runaway_script(start_node):
-    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1})
+    """The script has the only worker, so these commands depend on their event loop for a reply."""
+    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1,
+                       "storage.apply-work-limit": 1 << 60})
     ok(node.command("ACL", "SETUSER", *BATCH, "priority=low"))
     runaway, other = node.client(), node.client()
     for client in (runaway, other):
         ok(client.command(*AUTH))
     runaway.send(encode("EVAL", "while true do end", 0))
-    wait_until("the node is busy", lambda: other.command("PING").startswith("BUSY"))
-    assert error_of(other.command("SORT", "list")).startswith("BUSY")
-    ok(other.command("SCRIPT", "KILL"))
+    try:
+        wait_until("the node is busy", lambda: other.command("PING").startswith("BUSY"))
+        assert error_of(other.command("SORT", "list")).startswith("BUSY")
+    finally:
+        ok(other.command("SCRIPT", "KILL"))
     assert "killed" in error_of(runaway.read())
