@@ -1,6 +1,7 @@
 """`kiwi-ctl config` acts on all nodes, and `kiwi-ctl status` names options that differ (docs/guides/configure.md)."""
 import json
 import pathlib
+import signal
 import socket
 import subprocess
 
@@ -132,7 +133,10 @@ def test_a_rollback_spares_a_concurrent_change(start_shards, tmp_path):
                     "maxmemory-samples", 9) as change:
         wait_until("kiwi-ctl has read the options before and after its change",
                    lambda: b"cmdstat_config|get:calls=2," in second.command("INFO", "commandstats"))
+        # This change may wait on the node until that of kiwi-ctl is refused, and would then race with the rollback.
+        change.process.send_signal(signal.SIGSTOP)
         ok(second.command("CONFIG", "SET", "timeout", 800))
+        change.process.send_signal(signal.SIGCONT)
         assert change.wait() == 1 and "keeps its value of timeout" in change.said()
     assert values([second], "timeout") == ["800"] and [values([second], name) for name in restored] == before
 
