@@ -28,9 +28,9 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine or a background job. If the
-  // thread is a worker, its pool runs a substitute for the duration of the scope. Scopes may nest.
-  // The waits of base/runtime do this by themselves.
+  // Marks a scope in which the calling thread waits for another machine, a background job or a
+  // runaway script. If the thread is a worker, its pool runs a substitute for the duration of the
+  // scope. Scopes may nest. The waits of base/runtime do this by themselves.
   class LongWait {
    public:
     static constexpr int kSubstitutesMax = 64;  // per pool

@@ -125,9 +125,10 @@ def test_the_rule_waits_for_its_feature_level(tmp_path):
     assert priority_of_batch(node.start()) == b"low"
 
 
-def test_a_low_user_can_kill_its_own_runaway_script(start_node):
-    """The script has the only worker, so these commands depend on their event loop for a reply."""
-    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1,
+@pytest.mark.parametrize("inline", ["yes", "no"])
+def test_a_low_user_can_kill_its_own_runaway_script(start_node, inline):
+    """The script has the only worker, and on two cores also the only place for a command of its priority."""
+    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1, "runtime.inline-execution": inline,
                        "storage.apply-work-limit": 1 << 60})
     ok(node.command("ACL", "SETUSER", *BATCH, "priority=low"))
     runaway, other = node.client(), node.client()
@@ -136,7 +137,8 @@ def test_a_low_user_can_kill_its_own_runaway_script(start_node):
     runaway.send(encode("EVAL", "while true do end", 0))
     try:
         wait_until("the node is busy", lambda: other.command("PING").startswith("BUSY"))
-        assert error_of(other.command("SORT", "list")).startswith("BUSY")
+        for command in (("SORT", "list"), ("KEYS", "*"), ("INFO",)):
+            assert error_of(other.command(*command)).startswith("BUSY")
     finally:
         ok(other.command("SCRIPT", "KILL"))
     assert "killed" in error_of(runaway.read())

@@ -38,10 +38,13 @@ Stop WatchedCall::Poll() {
       !std::exchange(slow_, true))
     ++g_slow_replicated;
   if (!busy) return Stop::kNone;
-  MutexLock lock(Calls().mu);
-  Calls().calls.push_back(this);
-  listed_ = true;
-  ScriptWatch::busy_.fetch_add(1);
+  {
+    MutexLock lock(Calls().mu);
+    Calls().calls.push_back(this);
+    listed_ = true;
+    ScriptWatch::busy_.fetch_add(1);
+  }
+  substitute_.emplace();  // Any earlier, it could begin another script.
   return Stop::kNone;
 }
 
