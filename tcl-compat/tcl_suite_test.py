@@ -18,8 +18,8 @@ from testing.load_balancer import LoadBalancer
 from testing.ports import free_port
 from testing.server import FATAL_REPORT, PROCESS_SECONDS, Reference, Server
 
-# The time after which a unit counts as hung. On a busy machine, unit/hyperloglog and unit/maxmemory take minutes.
-UNIT_SECONDS = 900
+# With --cold, each write goes to the cold store, and the fill loops of unit/maxmemory take minutes.
+UNIT_SECONDS = 900 if Server.cold_args else 280
 # Each suite has a source tree, with its programs in src/, and options that choose its tests.
 SUITES = {
     REFERENCE_SUITE: (paths.REFERENCE, ["--tags", "-slow"]),
