@@ -142,7 +142,7 @@ def test_local_shards_keep_their_slots_when_they_start_again(tmp_path):
         return {shard["id"]: shard["slots"] for shard in json.loads(run("status", "--json"))["shards"]}
 
     with start() as cluster:
-        flags = shlex.split(re.search(r"Try: redis-cli -c -p \d+ (.*)", cluster.said())[1])
+        flags = shlex.split(re.search(r"Try: redis-cli -c --askpass -p \d+ (.*)", cluster.said())[1])
         assert slots() == {1: "0-8191", 2: "8192-16383"}
         run("shard", "remove", "--yes", 2)
     with start(cluster.ports):

@@ -14,7 +14,7 @@ from testing import paths
 from testing.ctl import LocalCluster, ctl
 from testing.ports import free_port
 from testing.resp import encode
-from testing.server import FAULTS, Server
+from testing.server import FAULTS, PROCESS_SECONDS, Server
 from testing.wait import join_all, wait_until
 
 
@@ -163,6 +163,9 @@ def test_a_local_cluster_starts_with_a_password(tmp_path):
         assert cluster.say(0, "GET", "a").startswith("NOAUTH")
         status = ctl("--node", f"127.0.0.1:{cluster.ports[0]}", "-a", "secret", "status")
         assert status.returncode == 0, status
+        hint = re.search("Try: redis-cli (.*)", cluster.said())[1].split()
+        assert subprocess.run([paths.reference("redis-cli"), *hint, "SET", "a", "1"], input=b"secret\n",
+                              capture_output=True, timeout=PROCESS_SECONDS).stdout.endswith(b"OK\n")
 
 
 def test_invalid_arguments_fail():
