@@ -1,10 +1,8 @@
 # The one entry point, for people and for CI. `make` lists the targets.
 SHELL := /bin/bash
 JOBS ?= $(shell utils/processors.sh)
-# Tests also wait for elections, syncs and timeouts, so four of them share a processor.
-TEST_JOBS ?= $(shell echo $$((4 * $(JOBS))))
-# The long suites start more servers, and real client libraries with their own timeouts.
-SUITE_JOBS ?= $(shell echo $$((3 * $(JOBS))))
+# Tests also wait for elections, syncs and timeouts, so three of them share a processor.
+TEST_JOBS ?= $(shell echo $$((3 * $(JOBS))))
 CONF ?= conf/kiwi.conf
 export WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
@@ -131,7 +129,7 @@ test-rotation: build ## run a tenth of the suites slow and durability, chosen by
 	@$(call pytest,$(ROTATION))
 
 verify: ## run the long suites of tests/suites.toml (SUITE=durability, consensus/chaos or failed; DEPTH=full SEED=7 TLS=1)
-	@exec env PYTHON='$(PYTHON)' JOBS=$(JOBS) TEST_JOBS=$(SUITE_JOBS) NINJA='$(NINJA)' CTEST='$(CTEST)' \
+	@exec env PYTHON='$(PYTHON)' JOBS=$(JOBS) TEST_JOBS=$(TEST_JOBS) NINJA='$(NINJA)' CTEST='$(CTEST)' \
 	  $(PYTHON) utils/verify.py $(SUITE) $(if $(DEPTH),--depth=$(DEPTH)) $(if $(SEED),--seed=$(SEED))
 
 chaos: SEED ?= $$RANDOM

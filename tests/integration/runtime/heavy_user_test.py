@@ -308,7 +308,9 @@ def test_the_operator_has_the_last_word(start_node, options, rules):
         wait_until("the flood has run for long", lambda: visit() > 400)
 
 
+@pytest.mark.exclusive
 def test_a_heavy_user_comes_before_a_low_job(node):
+    """On a node with a tenth of a core, Low's floor would be too small to answer within its timeout."""
     add_users(node, "job", "shop")
     add_users(node, "batch", rules=["priority=low"])
     shop = login(node, "shop")
@@ -357,7 +359,9 @@ def test_a_flood_stays_back_while_a_lighter_user_waits(start_node):
     assert shop.read() == []
 
 
+@pytest.mark.exclusive
 def test_timeouts_refuse_only_their_user_even_at_anothers_first_request(node):
+    """Two seconds of scripts reach the log before the circuit opens. With a tenth of a core, they would stall the node."""
     add_users(node, "job", "shop")
     shop, errors = login(node, "shop"), []
     script = script_of_us(node, 20_000)
