@@ -535,6 +535,7 @@ std::string FirstCommand(const LocalClusterOptions& options,
   const std::string port = std::to_string(options.ports.front());
   std::vector<std::string> words = {"redis-cli", "-p", port};
   if (!options.connect.password.empty()) words.insert(words.begin() + 1, "--askpass");
+  if (!options.connect.user.empty()) words.insert(words.end(), {"--user", options.connect.user});
   if (options.shards != 0) words.insert(words.begin() + 1, "-c");
   if (options.extra) words = {"kiwi-ctl", "--node", "127.0.0.1:" + std::to_string(kFirstPort)};
   words.insert(words.end(), tls_flags.begin(), tls_flags.end());

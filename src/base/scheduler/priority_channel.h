@@ -68,7 +68,7 @@ class PriorityChannel {
   // far as the picker prefers them. Their time is not charged to the interrupted task. Does nothing
   // outside Run.
   void Yield(Priority lowest);
-  // Stops and resumes counting the calling thread's Heavy and Low tasks while it only waits.
+  // Stops and resumes counting the calling thread's Heavy and Low tasks toward low_running_max.
   void BeginLongWait();
   void EndLongWait();
   // Blocks until Claim may find a task or the worker is woken, for at most timeout_ms. Wake-ups are

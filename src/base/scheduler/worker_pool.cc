@@ -165,6 +165,7 @@ bool WorkerPool::Impl::AddSubstitute() {
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;
+  if (stopped) channel->WakeWorkers(1);  // Stop waits for the surplus thread.
 }
 
 WorkerPool::LongWait::LongWait() {

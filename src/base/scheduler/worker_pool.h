@@ -28,8 +28,8 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
-  // Marks a scope in which the calling thread waits for another machine, a background job or a
-  // runaway script. If the thread is a worker, its pool runs a substitute for the duration of the
+  // Marks a scope in which the calling thread waits for another machine or a background job, or
+  // runs a busy script. If the thread is a worker, its pool runs a substitute until the end of the
   // scope. Scopes may nest. The waits of base/runtime do this by themselves.
   class LongWait {
    public:

@@ -310,7 +310,7 @@ def test_the_operator_has_the_last_word(start_node, options, rules):
 
 @pytest.mark.exclusive
 def test_a_heavy_user_comes_before_a_low_job(node):
-    """On a node with a tenth of a core, Low's floor would be too small to answer within its timeout."""
+    """Runs alone, because on a starved node, Low's floor is too small to answer within its timeout."""
     add_users(node, "job", "shop")
     add_users(node, "batch", rules=["priority=low"])
     shop = login(node, "shop")
@@ -361,7 +361,7 @@ def test_a_flood_stays_back_while_a_lighter_user_waits(start_node):
 
 @pytest.mark.exclusive
 def test_timeouts_refuse_only_their_user_even_at_anothers_first_request(node):
-    """Two seconds of scripts reach the log before the circuit opens. With a tenth of a core, they would stall the node."""
+    """Runs alone, because the scripts that reach the log before the circuit opens would stall a starved node."""
     add_users(node, "job", "shop")
     shop, errors = login(node, "shop"), []
     script = script_of_us(node, 20_000)

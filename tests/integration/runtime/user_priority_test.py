@@ -125,11 +125,15 @@ def test_the_rule_waits_for_its_feature_level(tmp_path):
     assert priority_of_batch(node.start()) == b"low"
 
 
-@pytest.mark.parametrize("inline", ["yes", "no"])
-def test_a_low_user_can_kill_its_own_runaway_script(start_node, inline):
+@pytest.mark.parametrize("options, commands", [
+    ({"runtime.storage-substitutes-max": 0}, [("SORT", "list")]),
+    ({}, [("KEYS", "*"), ("INFO",)]),
+    ({"runtime.inline-execution": "no"}, [("SORT", "list"), ("KEYS", "*"), ("INFO",)]),
+], ids=["on-the-loop", "on-a-substitute", "all-on-a-substitute"])
+def test_a_low_user_can_kill_its_own_runaway_script(start_node, options, commands):
     """The script has the only worker, and on two cores also the only place for a command of its priority."""
-    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1, "runtime.inline-execution": inline,
-                       "storage.apply-work-limit": 1 << 60})
+    node = start_node({"busy-reply-threshold": 10, "runtime.storage-threads-max": 1,
+                       "storage.apply-work-limit": 1 << 60, **options})
     ok(node.command("ACL", "SETUSER", *BATCH, "priority=low"))
     runaway, other = node.client(), node.client()
     for client in (runaway, other):
@@ -137,7 +141,7 @@ def test_a_low_user_can_kill_its_own_runaway_script(start_node, inline):
     runaway.send(encode("EVAL", "while true do end", 0))
     try:
         wait_until("the node is busy", lambda: other.command("PING").startswith("BUSY"))
-        for command in (("SORT", "list"), ("KEYS", "*"), ("INFO",)):
+        for command in commands:
             assert error_of(other.command(*command)).startswith("BUSY")
     finally:
         ok(other.command("SCRIPT", "KILL"))

@@ -44,7 +44,8 @@ Stop WatchedCall::Poll() {
     listed_ = true;
     ScriptWatch::busy_.fetch_add(1);
   }
-  substitute_.emplace();  // Any earlier, it could begin another script.
+  // The substitute starts after busy_ is set, so that it refuses the queued scripts.
+  substitute_.emplace();
   return Stop::kNone;
 }
 

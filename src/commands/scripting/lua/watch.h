@@ -17,7 +17,7 @@
 namespace kiwi::lua {
 
 // Tracks one running script. Host::Poll forwards to this class's Poll, which reports the script as
-// busy once it has run longer than busy-reply-threshold. Only the script's thread may use it.
+// busy once it has run longer than busy-reply-threshold. The script's thread polls and destroys it.
 class WatchedCall {
  public:
   // `killable` must be false for a replicated call, which every node has to finish.
@@ -37,7 +37,7 @@ class WatchedCall {
   const bool killable_;
   int64_t begun_ns_ = 0;  // time of the first poll
   bool listed_ = false;
-  // While the script is busy, this worker answers the requests that would wait for the script's.
+  // Held while the script is busy, so that a substitute worker answers queued requests with BUSY.
   std::optional<scheduler::WorkerPool::LongWait> substitute_;
   bool slow_ = false;  // Counts for ScriptWatch::busy_everywhere.
   std::atomic<bool> killed_{false};
