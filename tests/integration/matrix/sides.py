@@ -18,7 +18,7 @@ SENTINEL = b"{t}sentinel"  # A change of this stream tells every listener that a
 FOLLOWER_SETBACK_MS = 50  # A late heartbeat sets a follower's clock back by up to half of the heartbeat interval.
 TELL_THE_ROLE = ("hello", "info", "role")
 ACL_LOG_FIELDS = ("context", "reason", "object", "username", "count")
-END = b"end of the cell"  # A message on this channel follows all that the node has sent to other nodes.
+END = b"end of the cell"  # A channel, and a key that does not exist.
 MONITOR_LINE = re.compile(r"[\d.]+ \[(\d+) (\S+)\] (.*)", re.DOTALL)
 
 
@@ -242,15 +242,17 @@ class Side:
 
         If the connections are spread, the events of writes come first, because they take another route than the rest.
         """
-        messages, keys, ended, drained = [], set(), False, not self._spread
+        messages, keys, ended, awaited = [], set(), False, set()
         if self._spread:
-            assert self.control(("PUBLISH", END, "")) == [1]
-        while not (ended and drained and SENTINEL in keys):
+            # Messages pass through the log, but keymiss events go straight to the other node. Each route gets an end.
+            assert self.control(("PUBLISH", END, ""), ("EXISTS", END)) == [1, 0]
+            awaited = {b"", b"keymiss"}
+        while not (ended and not awaited and SENTINEL in keys):
             kind, *parts = self._listener.read()
             if kind == b"invalidate":
                 keys.update(parts[0] or [b"*"])
-            elif parts[1] == END:
-                drained = True
+            elif parts[1].endswith(END):
+                awaited.remove(parts[2])
             elif parts[1].endswith(SENTINEL):
                 ended |= parts[2] == b"xadd"
             elif BALLAST not in parts[1]:
