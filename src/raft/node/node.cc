@@ -66,6 +66,7 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .progress = &progress_,
                          .schedule_apply = [this](bool fast) { schedule_apply_(fast); },
                          .has_listeners = [this] { return has_listeners_(); },
+                         .on_leader = [this] { on_leader_(); },
                          .on_leasing = [this] { tick_thread_.Wake(); },
                          .on_activity = [this] { tick_thread_.NoteActivity(); }}),
       poison_(options_, &driver_, &applied_, clock, &runtime_),

@@ -100,6 +100,9 @@ class Node {
   // Sets RaftDriver::Parts::has_listeners; call before Open. A follower with listeners learns of
   // each commit at once.
   void SetListenerCheck(std::function<bool()> check) { has_listeners_ = std::move(check); }
+  // Sets the callback that runs after each change of leader(); call before Open. It runs on any
+  // thread, under the driver's lock, until Stop has returned. It must not block or call the node.
+  void SetLeaderCallback(std::function<void()> on_leader) { on_leader_ = std::move(on_leader); }
   // Must be called before Open, except on a standalone node. `peers` must outlive the node's
   // threads.
   void SetPeers(Peers* peers);
@@ -231,6 +234,7 @@ class Node {
   Storage* const log_;
   std::function<void(bool)> schedule_apply_;
   std::function<bool()> has_listeners_ = [] { return false; };
+  std::function<void()> on_leader_ = [] {};
   Peers* peers_ = nullptr;
   std::atomic<bool> stopped_clean_{false};
   std::atomic<bool> cold_store_failed_{false};

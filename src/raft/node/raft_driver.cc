@@ -243,6 +243,7 @@ void RaftDriver::NoteLeader() {
   KIWI_LOG(kInfo, "leader changed leader={} term={} node={} applied={}", now, term_, core_->id(),
            parts_.applied->index());
   if (peers_ != nullptr) peers_->LeaderChanged(core_->leader() == core_->id());
+  parts_.on_leader();
 }
 
 void RaftDriver::NoteLogState() {

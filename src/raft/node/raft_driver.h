@@ -74,6 +74,8 @@ class RaftDriver {
     std::function<void(bool fast)> schedule_apply;
     // Returns true if a client waits for the writes of others. Called under the driver's lock.
     std::function<bool()> has_listeners;
+    // Reports that leader() has changed. Called under the driver's lock.
+    std::function<void()> on_leader;
     // Reports that WatchLeases must be called again. Called under the driver's lock.
     std::function<void()> on_leasing;
     // Reports that the node needs every tick for now. Called often, under the driver's lock.

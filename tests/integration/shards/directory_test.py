@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from testing import paths
+from testing import leader_changes, paths
 from testing.cluster import STEADY, create
 from testing.ctl import ctl, on_raft_ports, succeeded
 from testing.ports import free_port
@@ -172,6 +172,22 @@ def test_every_node_describes_all_shards(start_shards):
     shards.await_agreement()
     assert [masters(server) for server in shards.servers] == [before] * 3
     assert shards.command("GET", key) == b"kept"
+
+
+def test_other_shards_learn_of_a_new_leader_during_its_first_writes(start_shards):
+    """A client that is told of the former leader closes its connection to the new one."""
+    shards = start_shards(2, 3, args=STEADY)
+    cluster, key = shards.clusters[1], shards.key_on(1)
+    informed = []
+    with shards.leader(0).client() as observer:
+        for _ in range(20):
+            old, heir = cluster.leader(), cluster.followers()[0]
+            with heir.client() as writer:
+                leader_changes.depose(old, [heir], "transfer")
+                for _ in range(5):
+                    ok(writer.command("SET", key, "value"))
+            informed.append(masters(observer)[1][2] == heir.port)
+    assert informed.count(True) >= 16, informed  # A busy machine can delay a few announcements.
 
 
 def test_only_a_shard_without_slots_is_removed(start_shards):

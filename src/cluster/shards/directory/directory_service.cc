@@ -29,7 +29,7 @@ namespace kiwi::shards {
 
 namespace {
 
-constexpr int64_t kReporterTickMs = 100;  // A new leader is noticed within this time.
+constexpr int64_t kReporterTickMs = 100;
 constexpr rpc::Method<Report, ReportReply> kReport{"directory.report", kReportPeriodMs * 1ms,
                                                    rpc::kLeaderOnly};
 // A new leader sends its report to all nodes of the other shards.
@@ -41,6 +41,9 @@ Reporter::Reporter(const LocalShard& local, const membership::Roster* roster,
                    std::function<void()> on_changes)
     : local_(local), roster_(*roster), on_changes_(std::move(on_changes)) {
   local_.store->Subscribe([this] { thread_.Wake(); });
+  // Until the announcement arrives, the other shards name the former leader. A client that believes
+  // them closes its connection to the new one, and node-redis fails the commands in flight.
+  local_.node->SetLeaderCallback([this] { thread_.Wake(); });
   local_.bus->Serve(kReport, std::bind_front(&Reporter::OnReport, this));
   local_.bus->Serve(kAnnounce, std::bind_front(&Reporter::OnAnnouncement, this));
 }

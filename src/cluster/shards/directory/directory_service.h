@@ -28,8 +28,8 @@ namespace kiwi::shards {
 // tells the Router who leads each shard. Thread-safe.
 class Reporter {
  public:
-  // `roster` must outlive the reporter. `on_changes` is called on the reporter's thread when
-  // TakeChanges has something to return.
+  // Sets the node's leader callback, so the node must not be open yet. `roster` must outlive the
+  // reporter. `on_changes` is called on its thread when TakeChanges has something to return.
   Reporter(const LocalShard& local, const membership::Roster* roster,
            std::function<void()> on_changes);
 

@@ -3,6 +3,7 @@
 
 #include <gtest/gtest.h>
 
+#include <atomic>
 #include <thread>
 
 #include "base/clock.h"
@@ -234,6 +235,18 @@ TEST_P(NodeTest, SingleVoterServesAtOnce) {
   WaitUntil([&] { return proposals.back().applied.load(); }, "the last proposal is applied");
   EXPECT_EQ(machine_.names(), expected);
   node->Stop();
+}
+
+TEST_P(NodeTest, ReportsEachChangeOfTheLeaderOnce) {
+  std::atomic<int> changes = 0;
+  TestProposal write("write");
+  const auto node = MakeNode(&machine_);
+  node->SetLeaderCallback([&changes] { ++changes; });
+  ASSERT_TRUE(testing::StartNode(*node).ok());
+  EXPECT_EQ(changes, 1);
+  Propose(*node, write);
+  WaitUntil([&] { return write.applied.load(); }, "the write is applied");
+  EXPECT_EQ(changes, 1);
 }
 
 TEST_P(NodeTest, SlowEntriesAreLeftToWorkers) {
