@@ -10,6 +10,9 @@ const JOB_MS = 60_000;
 const KEPT = { attempts: 20, backoff: { type: 'fixed', delay: 50 } };
 const LOCK_MS = Number(process.env.LOCK_MS ?? 2000);
 const WORKER = { lockDuration: LOCK_MS, stalledInterval: 1000, maxStalledCount: 20, runRetryDelay: 200 };
+// By default, QueueEvents misses what happens before its first XREAD, which may come after it calls itself ready.
+// waitUntilFinished would then never hear of a job that ends in between.
+const EVENTS = { lastEventId: '0-0' };
 
 class Jobs {
   constructor(context) {
@@ -20,11 +23,11 @@ class Jobs {
 
   async open() {
     this.queue = await this.make(Queue, ['jobs']);
-    this.events = await this.make(QueueEvents, ['jobs']);
+    this.events = await this.make(QueueEvents, ['jobs'], EVENTS);
     this.flows = await this.make(FlowProducer, []);
     await this.make(Worker, ['jobs', (job) => this.process(job)], { ...WORKER, concurrency: 8 });
     this.rankedQueue = await this.make(Queue, ['ranked']);
-    this.rankedEvents = await this.make(QueueEvents, ['ranked']);
+    this.rankedEvents = await this.make(QueueEvents, ['ranked'], EVENTS);
     await this.make(Worker, ['ranked', async (job) => this.ranked.push(job)], WORKER);
   }
 
