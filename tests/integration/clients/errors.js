@@ -7,6 +7,7 @@ const RETRYABLE = [
   /^ERR This node knows no leader yet/, // SENTINEL MASTER
   // from the system
   /ECONNREFUSED/, /ECONNRESET/, /EPIPE/, /^connect ETIMEDOUT/,
+  /^This socket has been ended by the other party$/, // Node's text for an EPIPE that it detects itself
   /disconnected before secure TLS connection was established/,
   /^reconnecting$/, // see connections.js
   // from ioredis
