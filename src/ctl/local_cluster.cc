@@ -311,8 +311,8 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Waits until `cluster` has a leader that reaches all members, and returns its RAFT.STATUS. With
-// `any`, returns the status of the first node that answers instead.
+// Waits until `cluster` is healthy, or kStartMs have passed, and returns its leader's RAFT.STATUS.
+// With `any`, returns the status of the first node that answers instead.
 Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
                           bool any, const sigset_t& signals, std::vector<Node>* nodes,
                           Clock* clock) {
@@ -329,8 +329,7 @@ Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptio
     ClusterClient client(cluster, clock);
     Result<Value> status = any ? client.SendToAny({"RAFT.STATUS"}) : client.Status(false);
     const bool refused = status.status().code() == StatusCode::kInvalidArgument;
-    const bool complete =
-        status.ok() && (any || std::ranges::all_of((*status)["members"].items, IsReachable));
+    const bool complete = status.ok() && (any || IsHealthy(cluster, clock));
     if (complete || refused || clock->MonotonicNs() > deadline_ns) return status;
     runtime::Pause(20ms);
   }

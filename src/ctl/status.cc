@@ -578,6 +578,11 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
   return Conclude(survey, clock);
 }
 
+bool IsHealthy(const ClusterClientOptions& options, Clock* clock) {
+  const Result<Survey> survey = TakeSurvey(options, /*local=*/true, clock);
+  return survey.ok() && survey->findings.exit_code() == 0;
+}
+
 int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<int64_t> limit_ms,
                  Clock* clock) {
   constexpr std::chrono::milliseconds kPause{200};
