@@ -10,22 +10,23 @@ import tempfile
 
 # All ports lie below the kernel's ephemeral range.
 CTL_PORTS = range(22000, 22700)  # `kiwi-ctl cluster create` also uses the ports 9000 and 10000 above these.
-PORTS = [port for port in range(20000, 31000) if port not in CTL_PORTS]
+PORTS = tuple(port for port in range(20000, 31000) if port not in CTL_PORTS)
 BLOCK_SIZE = 200
+CTL_BLOCK_SIZE = 20
 
 
 @functools.cache
-def _own_ports():
-    """Reserves a block of ports until this process exits, and returns an endless iterator over it."""
+def _own_ports(ports, size):
+    """Reserves a block of `size` of the `ports` until this process exits, and returns an endless iterator over it."""
     folder = pathlib.Path(tempfile.gettempdir()) / f"kiwi-test-ports-{os.getuid()}"
     folder.mkdir(exist_ok=True)
-    starts = list(range(0, len(PORTS) - BLOCK_SIZE, BLOCK_SIZE))
+    starts = list(range(0, len(ports) - size, size))
     random.SystemRandom().shuffle(starts)
     for start in starts:
-        lock = os.open(folder / str(PORTS[start]), os.O_CREAT | os.O_RDWR, 0o644)
+        lock = os.open(folder / str(ports[start]), os.O_CREAT | os.O_RDWR, 0o644)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return itertools.cycle(PORTS[start:start + BLOCK_SIZE])
+            return itertools.cycle(ports[start:start + size])
         except BlockingIOError:
             os.close(lock)
     raise RuntimeError("more test processes are running than there are blocks of ports")
@@ -43,7 +44,7 @@ def is_free(port):
 
 def free_port():
     """Returns an unused port. The same port comes again only after all others of the block."""
-    for port in itertools.islice(_own_ports(), BLOCK_SIZE):
+    for port in itertools.islice(_own_ports(PORTS, BLOCK_SIZE), BLOCK_SIZE):
         if is_free(port):
             return port
     raise RuntimeError("no free port")
@@ -51,5 +52,9 @@ def free_port():
 
 def free_ctl_ports(count):
     """Returns client ports for `kiwi-ctl cluster create`, whose ports for metrics and Raft are unused too."""
-    free = [port for port in CTL_PORTS if all(is_free(port + above) for above in (0, 9_000, 10_000))]
-    return random.SystemRandom().sample(free, count)
+    block = itertools.islice(_own_ports(CTL_PORTS, CTL_BLOCK_SIZE), CTL_BLOCK_SIZE)
+    free = (port for port in block if all(is_free(port + above) for above in (0, 9_000, 10_000)))
+    ports = list(itertools.islice(free, count))
+    if len(ports) < count:
+        raise RuntimeError("too few free ports")
+    return ports
