@@ -17,6 +17,7 @@
 #include <cstring>
 #include <fstream>
 #include <initializer_list>
+#include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <numeric>
@@ -33,7 +34,6 @@
 #include "config/command_line.h"
 #include "config/config.h"
 #include "ctl/cluster_client.h"
-#include "ctl/findings.h"
 #include "ctl/output.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
@@ -311,14 +311,15 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Waits until `cluster` is healthy, or kStartMs have passed, and returns its leader's RAFT.STATUS.
-// With `any`, returns the status of the first node that answers instead.
+// Waits until every member of `cluster` serves, or kStartMs have passed, and returns its leader's
+// RAFT.STATUS. With `any`, returns the status of the first node that answers instead.
 Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
                           bool any, const sigset_t& signals, std::vector<Node>* nodes,
                           Clock* clock) {
   cluster.timeout_ms = 500;
   const timespec at_once{};
   const int64_t deadline_ns = clock->MonotonicNs() + kStartMs * 1'000'000;
+  std::map<std::string, int64_t> commits;
   while (true) {
     const int received = sigtimedwait(&signals, nullptr, &at_once);
     if (received == SIGCHLD && ReapEnded(options, nodes) > 0) {
@@ -326,11 +327,15 @@ Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptio
                     "a node has exited; its log in " + options.dir + " says why");
     }
     if (received > 0 && received != SIGCHLD) return Status(StatusCode::kAborted, "interrupted");
+    const std::string unsettled = any ? "" : WhyUnsettled(cluster, &commits, clock);
     ClusterClient client(cluster, clock);
     Result<Value> status = any ? client.SendToAny({"RAFT.STATUS"}) : client.Status(false);
     const bool refused = status.status().code() == StatusCode::kInvalidArgument;
-    const bool complete = status.ok() && (any || IsHealthy(cluster, clock));
-    if (complete || refused || clock->MonotonicNs() > deadline_ns) return status;
+    if (refused || (status.ok() && unsettled.empty())) return status;
+    if (clock->MonotonicNs() > deadline_ns) {
+      if (status.ok()) PrintNote("no longer waiting for " + unsettled);
+      return status;
+    }
     runtime::Pause(20ms);
   }
 }

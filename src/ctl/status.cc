@@ -551,6 +551,10 @@ Result<Survey> TakeSurvey(const ClusterClientOptions& options, bool local, Clock
   return survey;
 }
 
+std::string Unsettled(const Result<Survey>& survey, std::map<std::string, int64_t>* commits) {
+  return survey.ok() ? survey->findings.Unsettled(commits) : std::string(survey.status().message());
+}
+
 // Prints the survey, and returns its exit code.
 int Conclude(Result<Survey>& survey, Clock* clock) {
   if (!survey.ok()) {
@@ -578,9 +582,9 @@ int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock) {
   return Conclude(survey, clock);
 }
 
-bool IsHealthy(const ClusterClientOptions& options, Clock* clock) {
-  const Result<Survey> survey = TakeSurvey(options, /*local=*/true, clock);
-  return survey.ok() && survey->findings.exit_code() == 0;
+std::string WhyUnsettled(const ClusterClientOptions& options,
+                         std::map<std::string, int64_t>* commits, Clock* clock) {
+  return Unsettled(TakeSurvey(options, /*local=*/true, clock), commits);
 }
 
 int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<int64_t> limit_ms,
@@ -593,8 +597,7 @@ int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<
   for (;; runtime::Pause(kPause)) {
     Result<Survey> survey = TakeSurvey(options, local, clock);
     if (survey.status().code() == StatusCode::kInvalidArgument) return Conclude(survey, clock);
-    const std::string reason =
-        survey.ok() ? survey->findings.Unsettled(&commits) : std::string(survey.status().message());
+    const std::string reason = Unsettled(survey, &commits);
     const int64_t waited_ms = clock->MonotonicNs() / 1'000'000 - began_ms;
     if (reason.empty() || (limit_ms && waited_ms >= *limit_ms)) {
       Conclude(survey, clock);

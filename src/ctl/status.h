@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 
@@ -20,8 +21,10 @@ namespace kiwi::ctl {
 // warning;
 // - kExitFailed if some writes cannot commit, or no node answers.
 int ShowStatus(const ClusterClientOptions& options, bool local, Clock* clock);
-// Returns true if ShowStatus would return 0 for the shard of `options.nodes`.
-bool IsHealthy(const ClusterClientOptions& options, Clock* clock);
+// Returns what AwaitSettled would still wait for in the shard of `options.nodes`, or an empty
+// string. `commits` carries state from one call to the next, and starts empty.
+std::string WhyUnsettled(const ClusterClientOptions& options,
+                         std::map<std::string, int64_t>* commits, Clock* clock);
 // Waits until every member serves and has applied the log, then shows the status and returns 0.
 // Returns kExitFailed after `limit_ms`, if given, or at a permanent error such as a wrong password.
 int AwaitSettled(const ClusterClientOptions& options, bool local, std::optional<int64_t> limit_ms,

@@ -168,6 +168,13 @@ def test_a_local_cluster_starts_with_a_password(tmp_path):
                               capture_output=True, timeout=PROCESS_SECONDS).stdout.endswith(b"OK\n")
 
 
+def test_a_local_cluster_does_not_wait_for_a_condition_that_lasts(tmp_path):
+    with LocalCluster(tmp_path, "--network.read-only", "yes") as cluster:
+        assert "waiting" not in cluster.said()
+        status = ctl("--node", f"127.0.0.1:{cluster.ports[0]}", "status")
+        assert set(re.findall(r"^degraded: (\S+)", status.stdout, re.M)) == {"read-only"}, status
+
+
 def test_invalid_arguments_fail():
     for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["checkpoint", "now"], ["fault"],
                   ["cluster"], ["--node"], ["--node", "x:y", "status"], ["--timeout", "0", "status"]):
