@@ -101,10 +101,13 @@ def shared_state():
     yield ("ACL", "SETUSER", "app", "on", ">secret", "~string:*", "&news", "+@read", "-strlen", "(~hash:* +hset)")
     yield ("ACL", "SETUSER", "retired", "off", ">old")
     yield ("ACL", "SETUSER", "batch", "on", ">job", "~*", "+@all", "priority=low")
+    yield ("ACL", "SETUSER", "limited", "on", ">few", "~*", "+@all", "maxclients=7", "apply-work-limit=5000000")
+    yield ("ACL", "SETUSER", "urgent", "on", ">first", "~*", "+@all", "priority=high", "maxclients=3")
     yield ("FUNCTION", "LOAD", LIBRARY)
     yield ("SCRIPT", "LOAD", SCRIPT)
     yield ("CONFIG", "SET", "hash-max-listpack-entries", 99)
     yield ("CONFIG", "SET", "maxmemory-evict-databases", 3, "maxmemory-protected-percent", 40)
+    yield ("CONFIG", "SET", "maxmemory-per-database", "3:100mb,4:2gb")
 
 
 def after_checkpoint():
@@ -226,6 +229,9 @@ def observe(client):
         seen["lost events"] = [rule[rule.index(b"lost") + 1] for rule in rules]
         for name in ("maxmemory-evict-databases", "maxmemory-protected-percent"):
             seen[f"CONFIG GET {name}"] = client.command("CONFIG", "GET", name)[1].decode()
+    if client.command("ACL", "GETUSER", "limited"):
+        seen["authors of events"] = [rule[rule.index(b"author") + 1].decode() for rule in rules]
+        seen["limits of databases"] = client.command("CONFIG", "GET", "maxmemory-per-database")[1].decode()
     if counts := client.command("LRANGE", "receivers", 0, -1):
         seen["receivers"] = b" ".join(counts).decode()
     return seen
