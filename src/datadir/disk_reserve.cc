@@ -43,15 +43,18 @@ Status CheckFreeSpace(const std::string& folder) {
 
 DiskReserve::DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
                          raft::CheckpointScheduler* checkpoints)
-    : cold_store_(ColdStoreBeside(folder)),
-      log_(*log),
-      checkpoints_(*checkpoints),
-      space_(folder,
-             cold_store_ == nullptr
+    : folder_(folder),
+      cold_store_(ColdStoreBeside(folder)),
+      bytes_(cold_store_ == nullptr
                  ? bytes
                  : ReserveBytes(folder,
                                 bytes + keyspace::Tier::Get()->options().store.write_buffer_bytes)),
-      released_index_(log->FirstIndex()) {
+      log_(*log),
+      checkpoints_(*checkpoints),
+      space_(folder, bytes_),
+      released_index_(log->FirstIndex()),
+      peak_bytes_(cold_store_ == nullptr ? 0 : cold_store_->live_bytes()),
+      next_peak_bytes_(peak_bytes_) {
   if (!space_.Take()) Release();
 }
 
@@ -65,8 +68,29 @@ void DiskReserve::Release() {
            "remove other files, or delete keys");
 }
 
+bool DiskReserve::ColdStoreLacksSpace() {
+  const uint64_t live = cold_store_->live_bytes();
+  const raft::CheckpointScheduler::Stats stats = checkpoints_.stats();
+  MutexLock lock(mu_);
+  if (std::exchange(checkpoints_seen_, stats.succeeded) != stats.succeeded)
+    peak_bytes_ = std::exchange(next_peak_bytes_, live);
+  peak_bytes_ = std::max(peak_bytes_, live);
+  next_peak_bytes_ = stats.running ? std::max(next_peak_bytes_, live) : live;
+
+  // A restart first removes the store, including the deleted rows that are still on the disk.
+  const uint64_t lacking =
+      peak_bytes_ - std::min(peak_bytes_, std::max(live, cold_store_->disk_bytes()));
+  const uint64_t released = checkpoints_.disk_full() ? bytes_ : 0;
+  const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder_);
+  if (lacking == 0 || !disk.ok() || disk->free_bytes >= lacking + released)
+    return cold_store_->out_of_space();
+  // Values are freed in the background, so no entry may have been applied since the checkpoint.
+  if (stats.ok && !stats.running) (void)checkpoints_.Request();
+  return true;
+}
+
 Status DiskReserve::Tick() {
-  const bool needed = cold_store_ != nullptr && cold_store_->out_of_space();
+  const bool needed = cold_store_ != nullptr && ColdStoreLacksSpace();
   if (needed) Release();
   MutexLock lock(mu_);
   if (!checkpoints_.disk_full()) return {};

@@ -4,6 +4,9 @@
 // has regained this reserve, it accepts only writes that add no data, and writes checkpoints to
 // shorten its log. A cold store on the same disk shares the reserve, because it too must write
 // before deleted data free any space.
+//
+// A restart replays the log, and so writes the cold values again that have been deleted since the
+// last checkpoint. The disk therefore also counts as full while it lacks the space for them.
 #pragma once
 
 #include <cstdint>
@@ -38,13 +41,19 @@ class DiskReserve {
   // resumes after kNoSpace.
   void Release();
   // Releases the reserved space if the cold store needs it, or allocates it again if the disk has
-  // room. Call this a few times a second while the log is healthy. An error means that the log has
-  // failed.
+  // room. May request a checkpoint. Call this a few times a second while the log is healthy. An
+  // error means that the log has failed.
   Status Tick();
   bool covers_cold_store() const { return cold_store_ != nullptr; }
 
  private:
+  // Returns true if the cold store lacks space now, or would lack it during a replay. In the second
+  // case, it requests a checkpoint.
+  bool ColdStoreLacksSpace() KIWI_EXCLUDES(mu_);
+
+  const std::string folder_;
   const keyspace::ColdStore* const cold_store_;  // Null unless it is on the log's disk.
+  const uint64_t bytes_;
   raft::DurableLog& log_;
   raft::CheckpointScheduler& checkpoints_;
   Mutex mu_;
@@ -52,6 +61,11 @@ class DiskReserve {
   // The log's first index at the last call of DurableLog::ReleaseAllSpace. Another call is useful
   // only once compaction has advanced that index.
   raft::LogIndex released_index_ KIWI_GUARDED_BY(mu_);
+  // The peaks of ColdStore::live_bytes since the start of the last successful checkpoint, and since
+  // that of the running or next one.
+  uint64_t peak_bytes_ KIWI_GUARDED_BY(mu_);
+  uint64_t next_peak_bytes_ KIWI_GUARDED_BY(mu_);
+  uint64_t checkpoints_seen_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace kiwi::datadir

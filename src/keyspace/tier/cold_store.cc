@@ -263,6 +263,11 @@ int ColdStore::running_reads() const {
   return static_cast<int>(read_ages_.size());
 }
 
+uint64_t ColdStore::live_bytes() const {
+  MutexLock lock(mu_);
+  return live_bytes_;
+}
+
 bool ColdStore::reads_are_slow() const { return average_read_ns_ > kSlowReadNs; }
 
 void ColdStore::Maintain() {
@@ -297,6 +302,7 @@ void ColdStore::CompactIfDue(const storage::Stats& stats) {
     if (!std::exchange(deleted_since_compaction_, false) && !(compaction_failed_ && fits)) return;
   }
   const Status status = backend_->Compact();
+  disk_bytes_ = backend_->GetStats().disk_bytes;
   compaction_failed_ = !status.ok();
   if (status.ok()) return;
   KIWI_LOG(kWarn, "cannot compact the cold store error=\"{}\"", status.ToString());

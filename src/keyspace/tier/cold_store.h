@@ -77,6 +77,8 @@ class ColdStore {
     return buffered_bytes() + engine_bytes_.load(std::memory_order_relaxed);
   }
   uint64_t live_rows() const { return live_rows_.load(std::memory_order_relaxed); }
+  // Returns the space on disk that the rows in use would take in a new store.
+  uint64_t live_bytes() const KIWI_EXCLUDES(mu_);
   uint64_t disk_bytes() const { return disk_bytes_.load(std::memory_order_relaxed); }
 
  private:

@@ -398,9 +398,9 @@ Status CheckpointScheduler::RunPaced(LogIndex index) {
 int64_t CheckpointScheduler::PauseNs(const CheckpointPacer& pacer, uint64_t state_bytes) {
   MutexLock lock(mu_);
   run_.progress = pacer.progress();
-  // Never pause while the log is crowded, because bulk proposals are then waiting for this
-  // checkpoint.
-  if (closed_ || hurries_ > 0 || log_crowded()) return 0;
+  // Never pause while the log is crowded or the disk is full, because writes are then waiting for
+  // this checkpoint.
+  if (closed_ || hurries_ > 0 || log_crowded() || disk_full()) return 0;
   const int64_t growth_ns = applied_ns_.load(std::memory_order_relaxed) - run_.applied_ns;
   if (LimitFor(state_bytes).Urgent(replay_ns(), growth_ns, run_.progress)) return 0;
   return pacer.PauseNs(policy_.bytes_per_second, clock_->MonotonicNs());

@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import pathlib
 import random
+import shutil
 import threading
 import time
 
@@ -306,6 +307,29 @@ def test_deleting_keys_frees_a_disk_that_cold_values_have_filled(tmp_path, layou
         wait_until("values are cold again", lambda: tier(node, "cold_bytes") > LIMIT // 4)
         assert_values(node, batch)
         wait_until("writes are accepted beside the cold values", lambda: accepts(1))
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("during_checkpoint", [False, True])
+def test_the_log_leaves_the_space_of_deleted_cold_values_to_a_restart(during_checkpoint):
+    disk = SmallDisk(170)
+    with SmallDiskServer(disk, TIERED | {"raft.checkpoint-bytes": "400mb"}) as node:
+        fill(node)
+        await_within_limit(node)
+        if during_checkpoint:
+            ok(node.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", "1mb"))
+            ok(node.command("BGREWRITEAOF"))
+            wait_until("the checkpoint runs", lambda: node.status()["checkpoint_running"] == "yes")
+        ok(node.command("FLUSHALL"))
+        ok(node.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 0))
+        wait_until("the cold store has shrunk", lambda: tier(node, "disk_bytes") < 4 * MB)
+        wait_until("the log has taken all that it may", lambda: (
+            node.command("SET", "key", NOISE[:100_000]) != "OK" or shutil.disk_usage(disk.inside()).free < 6 * MB),
+            pause=0)
+        wait_until("writes are accepted", lambda: node.command("SET", "key", "last") == "OK")
+        node.kill()
+        assert node.start().command("GET", "key") == b"last"
+        assert node.command("DBSIZE") == 1
 
 
 def damage_rows(node):
