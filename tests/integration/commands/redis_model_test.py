@@ -60,6 +60,17 @@ def stream_command(generator):
                [b"XREADGROUP", b"GROUP", group, consumer, *claim, b"STREAMS", key, b">"])
 
 
+def in_one_order(args, step):
+    """CLAIM returns entries with equal delivery times by id in Kiwi, and in the order of their delivery in Redis.
+
+    So an XCLAIM with TIME gets a time of its own, before all earlier ones, and ascending ids.
+    """
+    if args[0] != b"XCLAIM" or args[-2] != b"TIME":
+        return args
+    ids = sorted(args[5:-2], key=lambda entry: [int(number) for number in re.findall(rb"\d+", entry)])
+    return [*args[:5], *ids, b"TIME", b"%d" % (ROUNDS * STEPS - step)]
+
+
 def blocking_command(chance, claim):
     """Most clients wait for the same group, so that their order matters."""
     key, group, consumer = (chance.choice(names).decode() for names in (STREAM_KEYS[:3], GROUPS, CONSUMERS))
@@ -192,6 +203,7 @@ class Model:
             self.expire_fields()
         else:
             args = field_command(self.chance) if dice < 0.35 else stream_command(self.generator)
+            args = in_one_order(args, len(self.history))
             # Redis's blocked clients notice these changes whenever the key is next signalled. Kiwi's notice a new
             # position at once, and an aged entry or their deleted consumer only when they are woken.
             if args[1] in (b"SETID", b"DELCONSUMER") or args[0] == b"XCLAIM" and {b"IDLE", b"TIME"} & set(args):
