@@ -157,7 +157,8 @@ void Growth::TightenByKeys(std::span<const EstimatedWrite> writes, keyspace::Key
       new_bytes = std::max(bytes, commands::GrowthOfArgs(args));
     }
     added = AddGrowth(added, new_bytes);
-    if (counts) AddBound(*command, bytes);
+    // As in Redis, a full server also refuses a write that adds nothing.
+    if (counts) AddBound(*command, std::max<uint64_t>(bytes, 1));
   }
 }
 

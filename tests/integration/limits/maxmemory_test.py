@@ -65,6 +65,15 @@ def test_the_limit_holds_for_a_transaction(start_node):
     assert made == ["OK", 1], made
 
 
+def test_a_full_server_refuses_a_transaction_that_only_shortens_a_value(start_node):
+    node = start_node()
+    with node.client() as client:
+        assert client.pipeline([("SET", "k", "x" * 5000), ("MULTI",), ("SET", "k", "y")]) == ["OK", "OK", "QUEUED"]
+        ok(node.command("CONFIG", "SET", "maxmemory", 1))
+        assert refused(client.command("EXEC"))
+        assert client.command("STRLEN", "k") == 5000
+
+
 def test_a_full_node_does_not_queue_a_script_that_declares_writes(start_node):
     client = start_node().client()
     ok(client.command("SET", "k", "v"))
