@@ -56,7 +56,7 @@ DIFFERENCES = [
     Difference("These commands check an index before they log their change, which a transaction or script cannot do.",
                r"^ft\.(alias\w+|alter)/", "error", "^.ERR this command is not allowed in a transaction or script"),
     Difference("A transaction or script cannot check the keys of an index in advance, so its user needs all keys.",
-               r"^ft\.(create|dropindex)/.*/acl/", "error", "^.NOPERM Changing an index in a transaction"),
+               r"^ft\.(create|dropindex|alias\w+|alter)/.*/acl/", "error", "^.NOPERM Changing an index in a transaction"),
     Difference("Admission refuses a string that is far above maxmemory before the command checks its length.",
                "^setrange/.*/evicting/", "error", "^.OOM.* <> .ERR string exceeds"),
     Difference("Admission refuses a whole transaction that would make a string far larger than maxmemory.",
