@@ -54,10 +54,11 @@ Edit::Edit(Db& db, std::string_view key, OldValue old_value)
     MakeResident();
 }
 
-// Adopts the copy that the handler may have seen already, so that its views stay valid. The key
-// does not change, so the copy inherits the mark of a running checkpoint.
+// Adopts the copy that the handler may have seen already, so that its views stay valid. A running
+// checkpoint gets the stub's row first. Otherwise it would keep the copy in memory.
 void Edit::MakeResident() {
   Object* const stub = object_;
+  stripe_->ObjectChanging(*stripe_->table(slot_).LeafFor(hash_), *stub);
   auto* const copy = const_cast<Object*>(&stub->Resident());
   copy->NoteAccess(stub->access());
   Swap(copy);

@@ -153,6 +153,31 @@ def test_a_transaction_spills_while_it_runs_and_while_it_is_replayed(start_node)
     assert_values(node, numbers[::7], size)
 
 
+@pytest.mark.parametrize("size", [pytest.param(1, id="one-node"), pytest.param(3, id="follower")])
+def test_a_checkpoint_keeps_no_cold_value_in_memory_that_changes_meanwhile(start_cluster, size):
+    cluster = start_cluster(STEADY | TIERED | {"raft.fsync": "no"}, size)
+    node = (cluster.followers() or cluster.servers)[0]
+    numbers, value_bytes = range(600), 100_000
+    fill(node, numbers, value_bytes)
+    await_within_limit(node)
+    ok(node.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", "1mb"))
+    ok(node.command("BGREWRITEAOF"))
+    wait_until("the checkpoint runs", lambda: node.status()["checkpoint_running"] == "yes")
+    script = "for i = 0, ARGV[1] - 1 do redis.call('EXPIRE', 'key:' .. i, 10000) end return 'done'"
+    assert node.command("EVAL", script, 0, len(numbers)) == b"done"
+    assert tier(node, "used_bytes") < 2 * LIMIT
+    for _, reply in in_batches(node, numbers[::7], lambda i: ("APPEND", f"key:{i}", "+")):
+        assert reply == value_bytes + 1
+
+    # The log repeats each APPEND, so the checkpoint must have the values from before it.
+    ok(node.command("CONFIG", "SET", "storage.checkpoint-bytes-per-second", 0))
+    wait_until("the checkpoint is complete", lambda: node.status()["checkpoint_running"] == "no")
+    node.kill()
+    node.start()
+    for i, reply in in_batches(node, numbers, lambda i: ("GET", f"key:{i}")):
+        assert reply == value_of(i, value_bytes) + (b"" if i % 7 else b"+"), i
+
+
 def test_a_start_without_a_tier_removes_the_rows_of_a_killed_node(start_node):
     node = start_node(TIERED)
     node.kill()
