@@ -65,13 +65,21 @@ def test_the_limit_holds_for_a_transaction(start_node):
     assert made == ["OK", 1], made
 
 
-def test_a_full_server_refuses_a_transaction_that_only_shortens_a_value(start_node):
-    node = start_node()
+@pytest.mark.parametrize("limit", [("maxmemory", 1), ("maxmemory-per-database", "0:1")], ids=["server", "database"])
+@pytest.mark.parametrize("layout", ["one-node", "follower", "shards"])
+def test_a_full_server_refuses_a_write_that_only_shortens_a_value(start_cluster, start_shards, layout, limit):
+    if layout == "shards":
+        shards = start_shards(2)
+        node, key = shards.leader(0), shards.key_on(0)
+    else:
+        cluster = start_cluster(STEADY, 3 if layout == "follower" else 1)
+        node, key = (cluster.followers() or cluster.servers)[0], "k"
     with node.client() as client:
-        assert client.pipeline([("SET", "k", "x" * 5000), ("MULTI",), ("SET", "k", "y")]) == ["OK", "OK", "QUEUED"]
-        ok(node.command("CONFIG", "SET", "maxmemory", 1))
+        assert client.pipeline([("SET", key, "x" * 5000), ("MULTI",), ("SET", key, "y")]) == ["OK", "OK", "QUEUED"]
+        ok(node.command("CONFIG", "SET", *limit))
         assert refused(client.command("EXEC"))
-        assert client.command("STRLEN", "k") == 5000
+        assert refused(client.command("SET", key, "y"))
+        assert client.command("STRLEN", key) == 5000
 
 
 def test_a_full_node_does_not_queue_a_script_that_declares_writes(start_node):
