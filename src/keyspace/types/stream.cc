@@ -1,6 +1,8 @@
 #include "keyspace/types/stream.h"
 
 #include <algorithm>
+#include <deque>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -25,6 +27,26 @@ bool RemovesWhole(const StreamTrim& trim, const StreamLeaf& leaf, uint64_t size)
   return trim.by == StreamTrim::By::kLength ? size - leaf.live() >= trim.length
                                             : leaf.last() < trim.id;
 }
+
+// Holds saved groups in pieces, so that their reader can free them one by one.
+class SavedStreamPieces final : public ValueSink {
+ public:
+  void Append(std::string_view bytes) override {
+    constexpr size_t kSavedPieceBytes = 64 << 10;
+    if (pieces_.empty() || pieces_.back().size() + bytes.size() > kSavedPieceBytes)
+      pieces_.emplace_back();
+    pieces_.back().append(bytes);
+  }
+  bool TakeNext(std::string* piece) {
+    if (pieces_.empty()) return false;
+    *piece = std::move(pieces_.front());
+    pieces_.pop_front();
+    return true;
+  }
+
+ private:
+  std::deque<std::string> pieces_;
+};
 
 }  // namespace
 
@@ -375,6 +397,10 @@ void Stream::Save(ValueSink& out) const {
     out.AppendVarint(leaf->deleted());
     out.AppendString(leaf->block());
   });
+  SaveGroupsAndProducers(out);
+}
+
+void Stream::SaveGroupsAndProducers(ValueSink& out) const {
   out.AppendVarint(groups_.size());
   groups_.ForEach([&](const Cow<StreamGroup>& group) { group->Save(out); });
   out.AppendVarint(producers_ ? 1 : 0);
@@ -396,12 +422,38 @@ bool Stream::Load(ValueSource& in) {
       return false;
     }
   }
-  if (last_entry() > last_id || !in.GetVarint(&count)) return false;
+  return last_entry() <= last_id && LoadGroupsAndProducers(in);
+}
+
+bool Stream::LoadGroupsAndProducers(ValueSource& in) {
+  uint64_t count = 0;
+  if (!in.GetVarint(&count)) return false;
   for (; count > 0; --count) {
     StreamGroup group;
     if (!group.Load(in) || !AddGroup(std::move(group))) return false;
   }
   return in.GetVarint(&count) && (count == 0 || (count == 1 && ChangeProducers().Load(in)));
+}
+
+// Leaves are copied as they are, because loading them would validate every element.
+Stream Stream::DeepCopy() const {
+  Stream copy;
+  copy.last_id = last_id;
+  copy.max_deleted_id = max_deleted_id;
+  copy.entries_added = entries_added;
+  copy.first_entry_ = first_entry_;
+  copy.last_entry_ = last_entry_;
+  copy.size_ = size_;
+  leaves_.ForEach([&copy](const Cow<StreamLeaf>& leaf) {
+    Cow<StreamLeaf> own(*leaf);
+    copy.leaf_bytes_ += BytesOf(*own);
+    copy.leaves_.Insert(std::move(own));
+  });
+  SavedStreamPieces pieces;
+  SaveGroupsAndProducers(pieces);
+  ValueSource in([&pieces](std::string* piece) { return pieces.TakeNext(piece); });
+  if (!copy.LoadGroupsAndProducers(in)) return *this;  // A logged COPY must not fail.
+  return copy;
 }
 
 }  // namespace kiwi::keyspace

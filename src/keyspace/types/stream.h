@@ -163,8 +163,13 @@ class Stream : public StreamEntries {
   void Defrag(Mover& mover);
   void Save(ValueSink& out) const;
   bool Load(ValueSource& in);  // Returns false if the input is malformed.
+  // A plain copy shares its parts with this stream, and takes its memory only at later writes. This
+  // copy takes it at once.
+  Stream DeepCopy() const;
 
  private:
+  void SaveGroupsAndProducers(ValueSink& out) const;
+  bool LoadGroupsAndProducers(ValueSource& in);
   // Returns true if entries may have been deleted from the middle.
   bool HasGaps() const { return max_deleted_id != StreamId() && max_deleted_id >= first_entry_; }
   uint64_t TrimLeaf(const StreamTrim& trim);

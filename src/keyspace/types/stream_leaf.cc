@@ -17,19 +17,28 @@ int64_t Distance(uint64_t from, uint64_t to) { return static_cast<int64_t>(to - 
 
 uint32_t ShortOffset(size_t at) { return at <= UINT32_MAX ? static_cast<uint32_t>(at) : 0; }
 
+// Returns the text of the element at `at`, and advances past it. Only Load meets invalid blocks.
+[[gnu::always_inline]] inline std::string_view TakeValidText(const char*& at,
+                                                             StringScratch& digits) {
+  const std::string_view element(at, SizeOfElement(at));
+  at += element.size();
+  const auto first = static_cast<uint8_t>(element.front());
+  if (first >= kElementString6 && first < kElementInt13) return element.substr(1);
+  return ElementText(element, digits);
+}
+
 }  // namespace
 
 void StreamEntry::ForEach(
     FunctionRef<void(std::string_view field, std::string_view value)> visit) const {
-  std::string_view names = names_;
-  std::string_view values = values_;
-  std::string_view name;
-  std::string_view value;
+  const char* names = names_.data();
+  const char* values = values_.data();
   StringScratch name_digits;
   StringScratch value_digits;
   for (uint64_t i = 0; i < field_count; ++i) {
-    if (!TakeElement(own_names_ ? &values : &names, &name) || !TakeElement(&values, &value)) return;
-    visit(ElementText(name, name_digits), ElementText(value, value_digits));
+    const std::string_view name =
+        own_names_ ? TakeValidText(values, name_digits) : TakeValidText(names, name_digits);
+    visit(name, TakeValidText(values, value_digits));
   }
 }
 

@@ -1,7 +1,5 @@
 #include "keyspace/types/stream_value.h"
 
-#include <deque>
-#include <string>
 #include <utility>
 
 #include "base/check.h"
@@ -20,26 +18,6 @@ class StreamImage final : public ValueImage {
 
  private:
   const Stream stream_;
-};
-
-// Holds a saved stream in pieces, so that its reader can free them one by one.
-class SavedStreamPieces final : public ValueSink {
- public:
-  void Append(std::string_view bytes) override {
-    constexpr size_t kSavedPieceBytes = 64 << 10;
-    if (pieces_.empty() || pieces_.back().size() + bytes.size() > kSavedPieceBytes)
-      pieces_.emplace_back();
-    pieces_.back().append(bytes);
-  }
-  bool TakeNext(std::string* piece) {
-    if (pieces_.empty()) return false;
-    *piece = std::move(pieces_.front());
-    pieces_.pop_front();
-    return true;
-  }
-
- private:
-  std::deque<std::string> pieces_;
 };
 
 StreamBody* BodyOf(const Edit& edit) { return static_cast<StreamBody*>(edit.object()->body()); }
@@ -64,15 +42,7 @@ size_t StreamBody::allocation_count() const {
   return count;
 }
 
-// A plain copy of the Stream would share its chunks, and take its memory only at later writes.
-Body* StreamBody::Clone(int home) const {
-  SavedStreamPieces pieces;
-  stream.Save(pieces);
-  ValueSource in([&pieces](std::string* piece) { return pieces.TakeNext(piece); });
-  Stream copy;
-  if (!copy.Load(in)) return new StreamBody(home, stream);  // A logged COPY must not fail.
-  return new StreamBody(home, std::move(copy));
-}
+Body* StreamBody::Clone(int home) const { return new StreamBody(home, stream.DeepCopy()); }
 
 std::unique_ptr<ValueImage> StreamBody::Capture(Keyspace&) {
   return std::make_unique<StreamImage>(stream);

@@ -199,6 +199,18 @@ def test_claim_takes_entries_in_order_of_delivery(node):
         assert set(taken[:len(released)]) == released and taken[len(released):] == idle
 
 
+@pytest.mark.parametrize("removal", ["XDEL s 1 150 250", "XTRIM s MAXLEN 120", "XTRIM s MAXLEN 0"])
+def test_the_copy_of_a_stream_is_complete_and_independent(server, removal):
+    play(server, [*STREAM, *((f"XADD s {i} f{i % 2} v", f"{i}-0") for i in range(6, 251)), (removal, ...),
+                  ("XADD s IDMP p a * f v", ...), ("COPY s copy", 1)])
+    original = describe_stream(server)
+    assert describe_stream(server, "copy") == original
+    assert server.command("XADD", "copy", "IDMP", "p", "a", "*", "f", "v") == server.command(
+        "XREVRANGE", "s", "+", "-", "COUNT", 1)[0][0]
+    play(server, [("XACK copy g 2", 1), ("XADD copy * f v", ...), ("XTRIM copy MAXLEN 1", ...), ("XLEN copy", 1)])
+    assert describe_stream(server) == original
+
+
 @pytest.mark.parametrize("line", ["INCREX n BYFLOAT {}", "INCRBYFLOAT n {}", "HINCRBYFLOAT n f {}"])
 def test_long_floats_cost_more_work(node, line):
     ok(node.command("CONFIG", "SET", "storage.apply-work-limit", 500000))
