@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from clients.programs import HERE, QUEUES_PYTHON, JobQueue, Program, Script, tls_variables
-from testing import npm
+from clients.programs import HERE, JobQueue, Program, Script, tls_variables
+from testing import npm, paths
 from testing.load_balancer import LoadBalancer, create_app_user
 from testing.resp import RespError, info, ok
 from testing.server import REAL_FAULTS
@@ -150,7 +150,9 @@ def worker(client):
 class Jobs(JobQueue):
     """Judges the jobs and the exits of each outage."""
 
-    libraries = {name: [[QUEUES_PYTHON, "-B", HERE / "jobs.py", name, role] for role in ("produce", "work")]
+    # Each library has its own Python, with newer versions than Debian's.
+    libraries = {name: [[paths.ROOT / ".cache" / name / "bin" / "python", "-B", HERE / "jobs.py", name, role]
+                        for role in ("produce", "work")]
                  for name in ("celery", "rq")}
     judged = 0
 

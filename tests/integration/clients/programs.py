@@ -16,7 +16,6 @@ HERE = pathlib.Path(__file__).resolve().parent
 ANSWER_SECONDS = 90
 # `make verify SUITE=applications` installs these two.
 REDISVL_PYTHON = paths.ROOT / ".cache" / "redisvl" / "bin" / "python"
-QUEUES_PYTHON = paths.ROOT / ".cache" / "queues" / "bin" / "python"  # It has newer Celery and RQ than Debian.
 PYTHON = ["/usr/bin/python3", "-B", HERE / "jobs.py"]
 # Each entry has the command of the producer and that of the worker.
 LIBRARIES = {"sidekiq": (["ruby", HERE / "jobs.rb"], ["sidekiq", "-c", "2", "-r", HERE / "jobs.rb"]),
