@@ -891,6 +891,8 @@ class Recovery {
       AddLine("stop",
               NameNode(member) +
                   ", which does not answer; it may keep serving until it contacts the other nodes");
+    if (part.plan.record.membership.members.size() > part.plan.initial_members.size())
+      ShowLine("note", "their addresses stay members; if they are gone, run kiwi-ctl remove later");
     for (const ShardId id : options_.lost)
       AddLine("stop",
               ShardName(id) + "; migrations and changes of users that only it knows of are lost");

@@ -317,12 +317,13 @@ def save(source, tool, path):
 
 @pytest.mark.parametrize("tool", [["backup"], ["archive", "--once"]], ids=["backup", "archive"])
 def test_a_clone_keeps_its_users_unless_it_has_others(source, tool, tmp_path):
+    ok(run(source, "old", "ACL", "SETUSER", "commanded", "on", ">old", "+@all"))
     saved = save(source, tool, tmp_path / "saved")
     for args, works, fails in (({}, ["old", "app old"], []),
                                ({"user": "own on >new +@all"}, ["old", "own new"], ["app old"]),
                                ({"requirepass": "new"}, ["new"], ["old", "app old"])):
         with contextlib.closing(Server(args | {"restore-from": saved}).start(wait=False)) as clone:
-            await_logins([clone], works, fails + ["other"])
+            await_logins([clone], works + ["commanded old"], fails + ["other"])
 
 
 @pytest.mark.parametrize("how", ["clone", "recover"])

@@ -1,4 +1,5 @@
 """`kiwi-ctl recover --from` takes a cluster back to a backup, and `--restore-from` makes a clone."""
+import contextlib
 import os
 import re
 import shutil
@@ -85,8 +86,22 @@ def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
     assert "still has a node" in refusal(try_recover([outsider], "--yes", "--from", file))
 
     wipe_all(cluster.servers)
-    assert "with old passwords" in recover(cluster.servers[:1], "--from", file)
+    plan = recover(cluster.servers[:1], "--from", file)
+    assert "with old passwords" in plan and "kiwi-ctl remove" not in plan
     assert all(is_restored(server) and server.status()["cluster_id"] == cluster_id for server in cluster.servers)
+
+
+def test_a_restore_on_new_machines_is_healthy_once_the_old_ones_are_removed(cluster, file):
+    back_up(cluster.wait_serving(), file)
+    for server in cluster.servers:
+        server.kill()
+    with contextlib.closing(Cluster({"raft.bootstrap": "no"})) as new:
+        wipe_all(new.servers)
+        assert "kiwi-ctl remove" in recover(new.servers, "--from", file)
+        for old_id in (4, 5, 6):
+            succeeded(ctl("remove", old_id, "--yes", node=new.servers[0]))
+        succeeded(ctl("status", "--wait", node=new.servers[0]))
+        assert all(map(is_restored, new.servers))
 
 
 def test_a_node_that_bootstrapped_a_new_cluster_restores_a_backup_of_the_old(node, file):
@@ -321,6 +336,15 @@ def test_a_restore_keeps_many_megabytes_of_users(start_cluster, file):
     back_up(leader, file)
     recover(cluster.servers, "--from", file)
     assert [len(node.command("ACL", "USERS")) for node in cluster.servers] == [21] * 3
+
+
+def test_a_restore_into_a_new_cluster_leaves_the_source_alone(cluster, start_cluster, file):
+    original, other = cluster.wait_serving(), start_cluster()
+    ok(original.command("ACL", "SETUSER", "app", "on"))
+    back_up(original, file)
+    recover(other.servers, "--from", file)
+    assert all(is_restored(server) and b"app" in server.command("ACL", "USERS") for server in other.servers)
+    assert original.command("GET", "later") == b"yes"
 
 
 def test_a_clone_is_a_cluster_of_its_own(cluster, start_node, file):
