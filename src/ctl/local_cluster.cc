@@ -617,8 +617,9 @@ Subcommand ClusterSubcommand() {
               Switch("--tls", &v->tls, "Create a test CA, and use only TLS"),
               Option("--server", &v->server, "", "Path of kiwi-server"),
           },
-      .footer = "Each node also uses its client port + 10000 for raft, and + 9000 for metrics.\n"
-                "Arguments after -- are passed to every kiwi-server.",
+      .footer =
+          "Each node also uses its client port + 10000 for raft, and + 9000 for metrics.\n"
+          "Arguments after -- are passed to every kiwi-server.",
       .run =
           [v](const Globals& globals) {
             v->server_args = globals.server_args;

@@ -892,7 +892,9 @@ class Recovery {
               NameNode(member) +
                   ", which does not answer; it may keep serving until it contacts the other nodes");
     if (part.plan.record.membership.members.size() > part.plan.initial_members.size())
-      ShowLine("note", "their addresses stay members; if they are gone, run kiwi-ctl remove later");
+      ShowLine("note",
+               "each node to stop stays a member, perhaps with a new id; if it is gone for good, "
+               "run kiwi-ctl remove afterwards with the id that kiwi-ctl status shows");
     for (const ShardId id : options_.lost)
       AddLine("stop",
               ShardName(id) + "; migrations and changes of users that only it knows of are lost");
